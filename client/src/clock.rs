@@ -8,31 +8,31 @@ use tokio::time::Instant;
 use crate::runtime;
 
 /// The value of `cluster_time_at_start_ms` until a response has reported the cluster's time.
-const UNTOLD: u64 = 0;
+const NOT_SYNCED: u64 = 0;
 
 /// The cluster's wall clock, as last reported by a node and advanced with the local monotonic clock.
 ///
 /// Any node's time is good enough, because a node stops serving requests when its clock skew exceeds the
 /// limit.
-pub(crate) struct NodesClock {
-    started: Instant,
+pub(crate) struct ClusterClock {
+    started_at: Instant,
     /// The cluster's time at `started_at`, in milliseconds since the Unix epoch.
-    started_at_ms: AtomicU64,
+    cluster_time_at_start_ms: AtomicU64,
 }
 
-impl NodesClock {
+impl ClusterClock {
     pub(crate) fn new() -> Self {
-        Self { started: runtime::now(), started_at_ms: AtomicU64::new(UNTOLD) }
+        Self { started_at: runtime::now(), cluster_time_at_start_ms: AtomicU64::new(NOT_SYNCED) }
     }
 
     /// Sets the clock from the time in a response. Ignores 0, which nodes of earlier releases report.
     ///
     /// The reported time is assigned to `sent_at`, when the request was sent. The estimate is therefore ahead
     /// by up to the request's latency and never behind, so sessions are touched early rather than late.
-    pub(crate) fn set(&self, answered_at_ms: u64, sent: Instant) {
+    pub(crate) fn sync(&self, answered_at_ms: u64, sent_at: Instant) {
         if answered_at_ms > 0 {
-            let started_at_ms = answered_at_ms.saturating_sub(self.since_start_ms(sent));
-            self.started_at_ms.store(started_at_ms, Ordering::Relaxed);
+            let started_at_ms = answered_at_ms.saturating_sub(self.elapsed_ms_at(sent_at));
+            self.cluster_time_at_start_ms.store(started_at_ms, Ordering::Relaxed);
         }
     }
 
@@ -40,20 +40,20 @@ impl NodesClock {
     /// clock until a node has reported its time.
     #[cfg(any(feature = "tokens", feature = "web"))]
     pub(crate) fn now_ms(&self) -> u64 {
-        self.at(runtime::now())
+        self.time_at_ms(runtime::now())
     }
 
     /// Returns the cluster's time at `instant`, in milliseconds since the Unix epoch. `instant` must not
     /// precede the creation of this clock.
-    pub(crate) fn at(&self, moment: Instant) -> u64 {
-        match self.started_at_ms.load(Ordering::Relaxed) {
-            UNTOLD => runtime::wall_ms(),
-            started_at_ms => started_at_ms.saturating_add(self.since_start_ms(moment)),
+    pub(crate) fn time_at_ms(&self, instant: Instant) -> u64 {
+        match self.cluster_time_at_start_ms.load(Ordering::Relaxed) {
+            NOT_SYNCED => runtime::wall_clock_ms(),
+            started_at_ms => started_at_ms.saturating_add(self.elapsed_ms_at(instant)),
         }
     }
 
-    fn since_start_ms(&self, moment: Instant) -> u64 {
-        let since_start = moment.saturating_duration_since(self.started);
+    fn elapsed_ms_at(&self, instant: Instant) -> u64 {
+        let since_start = instant.saturating_duration_since(self.started_at);
         u64::try_from(since_start.as_millis()).unwrap_or(u64::MAX)
     }
 }

@@ -12,11 +12,11 @@ use tonic::{Request, Response, Status};
 
 use crate::client::Client;
 use crate::error::Error;
-use crate::next_node::{Problem, ask_each};
+use crate::retry::{AttemptError, try_each_node};
 use crate::runtime;
-use crate::unary::within;
+use crate::unary::await_with_timeout;
 
-type Cluster = ClusterServiceClient<Channel>;
+type ClusterRpcClient = ClusterServiceClient<Channel>;
 
 impl Client {
     /// Returns the status of the node at `address` (`host:port`). With `include_digests`, the response
@@ -25,8 +25,8 @@ impl Client {
     /// # Errors
     /// Fails if the node is unreachable or does not respond within `request_timeout_ms`.
     pub async fn status(&self, address: &str, include_digests: bool) -> Result<GetStatusResponse, Error> {
-        let mut node = self.inner.cluster_at(address);
-        self.limited(node.get_status(GetStatusRequest { include_digests })).await
+        let mut node = self.inner.cluster_client_at(address);
+        self.with_request_timeout(node.get_status(GetStatusRequest { include_digests })).await
     }
 
     /// Changes the log filter of the node at `address` until it restarts, and returns the filter now in
@@ -35,9 +35,9 @@ impl Client {
     /// # Errors
     /// Fails if the filter is malformed or the node is unreachable.
     pub async fn set_log_filter(&self, address: &str, filter: &str) -> Result<String, Error> {
-        let mut node = self.inner.cluster_at(address);
+        let mut node = self.inner.cluster_client_at(address);
         let request = SetLogFilterRequest { log_filter: filter.to_owned() };
-        Ok(self.limited(node.set_log_filter(request)).await?.log_filter)
+        Ok(self.with_request_timeout(node.set_log_filter(request)).await?.log_filter)
     }
 
     /// Lists the cluster's nodes, as known to the node that responds.
@@ -45,10 +45,12 @@ impl Client {
     /// # Errors
     /// Fails if no node responds within `request_timeout_ms`.
     pub async fn members(&self) -> Result<ListMembersResponse, Error> {
-        let ask = |mut node: Cluster| async move {
-            self.limited(node.list_members(ListMembersRequest {})).await.map_err(Problem::of)
+        let send = |mut node: ClusterRpcClient| async move {
+            self.with_request_timeout(node.list_members(ListMembersRequest {}))
+                .await
+                .map_err(AttemptError::classify)
         };
-        ask_each(self.inner.cluster_anywhere(), None, ask).await
+        try_each_node(self.inner.cluster_clients(), None, send).await
     }
 
     /// Returns the assignment of partitions to nodes, as known to the node that responds.
@@ -56,10 +58,12 @@ impl Client {
     /// # Errors
     /// Fails if no node responds within `request_timeout_ms`.
     pub async fn layout(&self) -> Result<Layout, Error> {
-        let ask = |mut node: Cluster| async move {
-            self.limited(node.get_layout(GetLayoutRequest {})).await.map_err(Problem::of)
+        let send = |mut node: ClusterRpcClient| async move {
+            self.with_request_timeout(node.get_layout(GetLayoutRequest {}))
+                .await
+                .map_err(AttemptError::classify)
         };
-        ask_each(self.inner.cluster_anywhere(), None, ask).await
+        try_each_node(self.inner.cluster_clients(), None, send).await
     }
 
     /// Previews a membership change without applying it. The plan shows which partitions would move and which
@@ -68,8 +72,8 @@ impl Client {
     /// # Errors
     /// Fails if no node is reachable, or if the change is invalid or not allowed.
     pub async fn plan_node_change(&self, change: &NodeChange) -> Result<NodeChangePlan, Error> {
-        let call = |mut node: Cluster, request| async move { node.plan_node_change(request).await };
-        self.ask_about(change, call).await
+        let rpc = |mut node: ClusterRpcClient, request| async move { node.plan_node_change(request).await };
+        self.send_node_change(change, rpc).await
     }
 
     /// Drains, returns, reweights or removes nodes. Repeating a change that is already applied is not an
@@ -79,39 +83,39 @@ impl Client {
     /// Fails like [`Client::plan_node_change`]. The reason `NO_MAJORITY` means that too few Raft voters are
     /// reachable. The change may still be applied in that case, so retry it.
     pub async fn change_nodes(&self, change: &NodeChange) -> Result<ChangeNodesResponse, Error> {
-        let call = |mut node: Cluster, request| async move { node.change_nodes(request).await };
-        self.ask_about(change, call).await
+        let rpc = |mut node: ClusterRpcClient, request| async move { node.change_nodes(request).await };
+        self.send_node_change(change, rpc).await
     }
 
     /// Sends a request about a membership change to each node in turn, until one gives a final response.
-    async fn ask_about<T, F>(
+    async fn send_node_change<T, F>(
         &self,
         change: &NodeChange,
-        call: impl Fn(Cluster, Request<NodeChange>) -> F,
+        rpc: impl Fn(ClusterRpcClient, Request<NodeChange>) -> F,
     ) -> Result<T, Error>
     where
         F: Future<Output = Result<Response<T>, Status>> + Send,
     {
-        let deadline = self.settings(None, true).deadline;
-        let ask = |node| {
+        let deadline = self.request_settings(None, true).deadline;
+        let send = |node| {
             // Use only half of the remaining time, so that there is time left to try the next node.
-            let left = deadline.saturating_duration_since(runtime::now()) / 2;
+            let timeout = deadline.saturating_duration_since(runtime::now()) / 2;
             let mut message = Request::new(change.clone());
-            message.set_timeout(left);
-            let answer = within(left, call(node, message));
+            message.set_timeout(timeout);
+            let response = await_with_timeout(timeout, rpc(node, message));
             // Membership changes are idempotent, so classify errors as for a read. An unknown outcome would
             // otherwise outrank a node's report that it lacks a Raft majority.
-            async { answer.await.map(Response::into_inner).map_err(Problem::of) }
+            async { response.await.map(Response::into_inner).map_err(AttemptError::classify) }
         };
-        ask_each(self.inner.cluster_anywhere(), Some(deadline), ask).await
+        try_each_node(self.inner.cluster_clients(), Some(deadline), send).await
     }
 
     /// Waits up to `request_timeout_ms` for the response to a unary request.
-    pub(crate) async fn limited<T>(
+    pub(crate) async fn with_request_timeout<T>(
         &self,
-        call: impl Future<Output = Result<Response<T>, Status>>,
+        response: impl Future<Output = Result<Response<T>, Status>>,
     ) -> Result<T, Error> {
-        let limit = Duration::from_millis(self.inner.config.request_timeout_ms.into());
-        within(limit, call).await.map(Response::into_inner)
+        let timeout = Duration::from_millis(self.inner.config.request_timeout_ms.into());
+        await_with_timeout(timeout, response).await.map(Response::into_inner)
     }
 }

@@ -50,11 +50,11 @@ impl TlsConfig {
     /// # Errors
     /// Fails if a file cannot be read.
     pub fn from_files(ca: &Path, cert: &Path, key: &Path) -> Result<Self, ConfigError> {
-        Ok(Self { ca_pem: read(ca)?, cert_pem: read(cert)?, key_pem: read(key)? })
+        Ok(Self { ca_pem: read_pem_file(ca)?, cert_pem: read_pem_file(cert)?, key_pem: read_pem_file(key)? })
     }
 }
 
-fn read(file: &Path) -> Result<String, ConfigError> {
+fn read_pem_file(file: &Path) -> Result<String, ConfigError> {
     let pem = text::read_pem(file)
         .map_err(|error| ConfigError::File { file: text::display_path(file), problem: error.to_string() })?;
     Ok(pem.as_str().to_owned())
@@ -203,13 +203,17 @@ impl ClientConfig {
     /// # Errors
     /// Returns the first invalid field, with the values that it allows.
     pub fn validate(&self) -> Result<(), ConfigError> {
-        check("endpoints", !self.endpoints.is_empty(), "must contain at least one host:port")?;
+        check_field("endpoints", !self.endpoints.is_empty(), "must contain at least one host:port")?;
         for endpoint in self.endpoints.iter().chain(self.address_overrides.values()) {
             check_endpoint(endpoint)?;
         }
-        check("cluster_id", !self.cluster_id.is_empty(), "must not be empty")?;
-        check("region", self.region.as_deref() != Some(""), "must not be empty; omit it to use the default")?;
-        check("streams_per_node", (1..=64).contains(&self.streams_per_node), "must be 1 to 64")?;
+        check_field("cluster_id", !self.cluster_id.is_empty(), "must not be empty")?;
+        check_field(
+            "region",
+            self.region.as_deref() != Some(""),
+            "must not be empty; omit it to use the default",
+        )?;
+        check_field("streams_per_node", (1..=64).contains(&self.streams_per_node), "must be 1 to 64")?;
         let positive = [
             ("request_timeout_ms", u64::from(self.request_timeout_ms)),
             ("attempt_timeout_ms", u64::from(self.attempt_timeout_ms)),
@@ -223,11 +227,11 @@ impl ClientConfig {
             ("message_bytes_max", self.message_bytes_max as u64),
         ];
         for (field, value) in positive {
-            check(field, value > 0, "must be at least 1")?;
+            check_field(field, value > 0, "must be at least 1")?;
         }
         self.read_cache.as_ref().map_or(Ok(()), ReadCacheConfig::validate)?;
-        check("in_flight_max", self.in_flight_max <= 1 << 20, "must be at most 1048576")?;
-        check(
+        check_field("in_flight_max", self.in_flight_max <= 1 << 20, "must be at most 1048576")?;
+        check_field(
             "backoff_max_ms",
             self.backoff_max_ms >= self.backoff_base_ms,
             "must be at least backoff_base_ms",
@@ -236,15 +240,15 @@ impl ClientConfig {
 }
 
 /// Returns a `ConfigError::Invalid` for `field` unless `is_valid` is true.
-pub(crate) fn check(field: &'static str, holds: bool, problem: &str) -> Result<(), ConfigError> {
-    if holds { Ok(()) } else { Err(ConfigError::Invalid { field, problem: problem.to_owned() }) }
+pub(crate) fn check_field(field: &'static str, is_valid: bool, problem: &str) -> Result<(), ConfigError> {
+    if is_valid { Ok(()) } else { Err(ConfigError::Invalid { field, problem: problem.to_owned() }) }
 }
 
 fn check_endpoint(endpoint: &str) -> Result<(), ConfigError> {
     let checked = sojourn_net::check_address(endpoint);
-    checked.or_else(|allowed| check("endpoints", false, &format!("{endpoint:?} is not {allowed}")))?;
+    checked.or_else(|allowed| check_field("endpoints", false, &format!("{endpoint:?} is not {allowed}")))?;
     let has_port = sojourn_net::split_address(endpoint).is_some_and(|(_, port)| port > 0);
-    check("endpoints", has_port, &format!("{endpoint:?} must have a port other than 0"))
+    check_field("endpoints", has_port, &format!("{endpoint:?} must have a port other than 0"))
 }
 
 #[cfg(test)]
@@ -252,13 +256,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_endpoint_that_nobody_can_connect_to_is_refused_with_the_right_spelling() {
+    fn rejects_malformed_endpoint_and_shows_expected_format() {
         let refusal = |endpoint: &str| {
             let config = ClientConfig::new([endpoint], "dev", TlsConfig::default());
             config.validate().map_err(|error| error.to_string())
         };
-        let spelling = "host:port, with an IPv6 address in brackets, as in \"[::1]:21409\"";
-        assert_eq!(refusal("::1:21409"), Err(format!("endpoints: \"::1:21409\" is not {spelling}")));
+        let expected_format = "host:port, with an IPv6 address in brackets, as in \"[::1]:21409\"";
+        assert_eq!(refusal("::1:21409"), Err(format!("endpoints: \"::1:21409\" is not {expected_format}")));
         assert_eq!(refusal("nowhere"), Err("endpoints: \"nowhere\" is not host:port".to_owned()));
         assert!(refusal("eu-1:0").is_err() && refusal("https://eu-1:7001").is_err());
         assert_eq!(refusal("[::1]:21409"), Ok(()));

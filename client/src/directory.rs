@@ -8,13 +8,13 @@ use tonic::transport::Channel;
 use tonic::{Response, Status};
 
 use crate::calls::{EndAllSessionsCall, EndNamespaceCall, EndSessionCall, SetPolicyCall};
-use crate::client::{Client, Settings};
+use crate::client::{Client, RequestSettings};
 use crate::error::Error;
-use crate::next_node::{Problem, ask_each};
+use crate::retry::{AttemptError, try_each_node};
 use crate::runtime;
-use crate::unary::within;
+use crate::unary::await_with_timeout;
 
-pub(crate) type Directory = DirectoryServiceClient<Channel>;
+pub(crate) type DirectoryRpcClient = DirectoryServiceClient<Channel>;
 
 impl Client {
     /// Lists a principal's sessions, newest login first.
@@ -27,8 +27,8 @@ impl Client {
         principal: &str,
     ) -> Result<Vec<SessionSummary>, Error> {
         let request = ListSessionsRequest { namespace: namespace.into(), principal: principal.into() };
-        let call = |mut node: Directory, request| async move { node.list_sessions(request).await };
-        Ok(self.ask_any(request, self.prepare_read(None, None), call).await?.sessions)
+        let rpc = |mut node: DirectoryRpcClient, request| async move { node.list_sessions(request).await };
+        Ok(self.send_directory_request(request, self.prepare_read(None, None), rpc).await?.sessions)
     }
 
     /// Revokes one of a principal's sessions, identified by a reference from [`Self::list_sessions`]. Returns
@@ -70,8 +70,12 @@ impl Client {
     /// Fails like [`Self::list_sessions`].
     pub async fn policy(&self, namespace: &str) -> Result<Policy, Error> {
         let request = GetPolicyRequest { namespace: namespace.into() };
-        let call = |mut node: Directory, request| async move { node.get_policy(request).await };
-        Ok(self.ask_any(request, self.prepare_read(None, None), call).await?.policy.unwrap_or_default())
+        let rpc = |mut node: DirectoryRpcClient, request| async move { node.get_policy(request).await };
+        Ok(self
+            .send_directory_request(request, self.prepare_read(None, None), rpc)
+            .await?
+            .policy
+            .unwrap_or_default())
     }
 
     /// Replaces a namespace's policy and returns the result. `preset` is `aal1`, `aal2`, `aal3` or empty.
@@ -96,45 +100,50 @@ impl Client {
     ) -> Result<ListPoliciesResponse, Error> {
         let page_token = bytes::Bytes::copy_from_slice(page_token);
         let request = ListPoliciesRequest { policies_max, page_token };
-        let call = |mut node: Directory, request| async move { node.list_policies(request).await };
-        self.ask_any(request, self.prepare_read(None, None), call).await
+        let rpc = |mut node: DirectoryRpcClient, request| async move { node.list_policies(request).await };
+        self.send_directory_request(request, self.prepare_read(None, None), rpc).await
     }
 
     /// Sends a directory service request to each node in turn, until one gives a final response.
-    pub(crate) async fn ask_any<Asked: Clone, T, F>(
+    pub(crate) async fn send_directory_request<Asked: Clone, T, F>(
         &self,
         request: Asked,
-        settings: Settings,
-        call: impl Fn(Directory, tonic::Request<Asked>) -> F,
+        settings: RequestSettings,
+        rpc: impl Fn(DirectoryRpcClient, tonic::Request<Asked>) -> F,
     ) -> Result<T, Error>
     where
         F: Future<Output = Result<Response<T>, Status>> + Send,
     {
-        self.ask_each_of(self.inner.directory_anywhere(), request, settings, call).await
+        self.send_unary_with_failover(self.inner.directory_clients(), request, settings, rpc).await
     }
 
     /// Sends a unary request to each of `nodes` in turn, until one gives a final response or the deadline
     /// passes.
-    pub(crate) async fn ask_each_of<Node, Asked: Clone, T, F>(
+    pub(crate) async fn send_unary_with_failover<Node, Asked: Clone, T, F>(
         &self,
         nodes: Vec<Node>,
         request: Asked,
-        settings: Settings,
-        call: impl Fn(Node, tonic::Request<Asked>) -> F,
+        settings: RequestSettings,
+        rpc: impl Fn(Node, tonic::Request<Asked>) -> F,
     ) -> Result<T, Error>
     where
         F: Future<Output = Result<Response<T>, Status>> + Send,
     {
         let deadline = settings.deadline;
-        let ask = |node| {
+        let send = |node| {
             // Give the node all of the remaining time, because it may have to wait for other regions.
-            let left = deadline.saturating_duration_since(runtime::now());
+            let remaining = deadline.saturating_duration_since(runtime::now());
             let mut message = tonic::Request::new(request.clone());
-            message.set_timeout(left);
-            let answer = within(left, call(node, message));
+            message.set_timeout(remaining);
+            let response = await_with_timeout(remaining, rpc(node, message));
             // Some of these requests are writes, so an unknown outcome must be reported to the caller.
-            async { answer.await.map(Response::into_inner).map_err(|error| Problem::of_write(error, None)) }
+            async {
+                response
+                    .await
+                    .map(Response::into_inner)
+                    .map_err(|error| AttemptError::classify_write(error, None))
+            }
         };
-        ask_each(nodes, Some(deadline), ask).await
+        try_each_node(nodes, Some(deadline), send).await
     }
 }

@@ -7,8 +7,8 @@ use tonic::transport::Channel;
 use crate::client::Client;
 use crate::error::Error;
 use crate::model::SessionId;
-use crate::next_node::{Problem, ask_each};
-use crate::routing::Place;
+use crate::retry::{AttemptError, try_each_node};
+use crate::routing::RouteTarget;
 
 impl Client {
     /// Returns a session's known writes, which of them won and why, and the state of each replica. The
@@ -18,12 +18,12 @@ impl Client {
     /// # Errors
     /// Fails if the session is unknown, or if no node responds within `request_timeout_ms`.
     pub async fn explain(&self, namespace: &str, id: &SessionId) -> Result<ExplainResponse, Error> {
-        let nodes = self.inner.explain_anywhere(Place::of(namespace, id.reveal()));
+        let nodes = self.inner.explain_clients(RouteTarget::for_session(namespace, id.reveal()));
         let explain = |mut node: ExplainServiceClient<Channel>| async move {
             let request =
                 ExplainRequest { namespace: namespace.to_owned(), session_id: id.reveal().to_owned() };
-            self.limited(node.explain(request)).await.map_err(Problem::of)
+            self.with_request_timeout(node.explain(request)).await.map_err(AttemptError::classify)
         };
-        ask_each(nodes, None, explain).await
+        try_each_node(nodes, None, explain).await
     }
 }

@@ -11,13 +11,13 @@ use sojourn_proto::export::v1::export_service_client::ExportServiceClient;
 use tonic::transport::Channel;
 use tonic::{Response, Status, Streaming};
 
-use crate::client::{Client, Inner};
+use crate::client::{Client, ClientInner};
 use crate::error::Error;
-use crate::next_node::{Attempts, Limits, Problem, ask_in_turn};
-use crate::unary::within;
+use crate::retry::{AttemptError, RetryLimits, RetryableRequest, run_with_retries};
+use crate::unary::await_with_timeout;
 
 /// The maximum number of records in one import request.
-const RECORDS_MAX: usize = 1_024;
+const IMPORT_RECORDS_MAX: usize = 1_024;
 
 /// The maximum number of attempts for one export or import request. The attempts rotate through the
 /// partition's replicas.
@@ -28,11 +28,11 @@ const ATTEMPTS_MAX: u32 = 8;
 /// The export applies backpressure: nodes send more records only as you call [`Export::next`]. If a stream
 /// fails, the export resumes from the same position at another node.
 pub struct Export {
-    inner: Arc<Inner>,
+    inner: Arc<ClientInner>,
     namespace: String,
     includes_tombstones: bool,
     /// The number of partitions exported so far. The global partition is exported first.
-    done: u32,
+    partitions_done: u32,
     /// The last key exported from the current partition. A new stream resumes after this key.
     after_key: Bytes,
     stream: Option<Streaming<pb::ExportChunk>>,
@@ -47,7 +47,7 @@ impl Client {
             inner: self.inner.clone(),
             namespace: namespace.to_owned(),
             includes_tombstones: false,
-            done: 0,
+            partitions_done: 0,
             after_key: Bytes::new(),
             stream: None,
         }
@@ -63,23 +63,23 @@ impl Client {
     pub async fn import(&self, namespace: &str, chunk: pb::ExportChunk) -> Result<pb::ImportResponse, Error> {
         let mut by_partition: BTreeMap<u32, Vec<pb::ExportedRecord>> = BTreeMap::new();
         for record in chunk.records {
-            let leading =
+            let key_prefix =
                 record.key.get(..2).and_then(|two| <[u8; 2]>::try_from(two).ok()).unwrap_or_default();
-            by_partition.entry(self.inner.partition_of_leading(leading)).or_default().push(record);
+            by_partition.entry(self.inner.partition_of_key_prefix(key_prefix)).or_default().push(record);
         }
-        let mut taken = pb::ImportResponse::default();
+        let mut totals = pb::ImportResponse::default();
         for (partition, records) in by_partition {
-            for records in records.chunks(RECORDS_MAX) {
+            for records in records.chunks(IMPORT_RECORDS_MAX) {
                 let request = pb::ImportRequest {
                     namespace: namespace.to_owned(),
                     lineage: chunk.lineage.clone(),
                     fingerprint: chunk.fingerprint.clone(),
                     records: records.to_vec(),
                 };
-                taken.add(&self.import_into(partition, &request).await?);
+                totals.add(&self.import_into(partition, &request).await?);
             }
         }
-        Ok(taken)
+        Ok(totals)
     }
 
     /// Lists the non-empty namespaces with their live session counts. Like [`Self::export`], it scans every
@@ -110,15 +110,15 @@ impl Client {
                     let request = request.clone();
                     async move { node.list_namespaces(request).await }
                 };
-                let found = self.at_holder(partition, list).await?;
-                for (namespace, live) in found.live_records {
+                let page = self.send_to_replica(partition, list).await?;
+                for (namespace, live) in page.live_records {
                     // The global partition stores principals and policies, which do not count as sessions.
                     *sessions.entry(namespace).or_default() += if partition == global { 0 } else { live };
                 }
-                for namespace in found.ended_records.into_keys().filter(|_| includes_tombstones) {
+                for namespace in page.ended_records.into_keys().filter(|_| includes_tombstones) {
                     sessions.entry(namespace).or_default();
                 }
-                request.after_key = found.rest_after_key;
+                request.after_key = page.rest_after_key;
                 if request.after_key.is_empty() {
                     break;
                 }
@@ -134,26 +134,26 @@ impl Client {
     ) -> Result<pb::ImportResponse, Error> {
         let import = |mut node: ExportServiceClient<Channel>| {
             let mut message = tonic::Request::new(request.clone());
-            message.set_timeout(self.inner.step_timeout());
+            message.set_timeout(self.inner.export_attempt_timeout());
             async move { node.import(message).await }
         };
-        self.at_holder(partition, import).await
+        self.send_to_replica(partition, import).await
     }
 
     /// Sends an idempotent request to a replica of `partition`, and fails over to the other replicas.
-    async fn at_holder<T, F>(
+    async fn send_to_replica<T, F>(
         &self,
         partition: u32,
-        call: impl Fn(ExportServiceClient<Channel>) -> F,
+        rpc: impl Fn(ExportServiceClient<Channel>) -> F,
     ) -> Result<T, Error>
     where
         F: Future<Output = Result<Response<T>, Status>> + Send,
     {
-        let mut ask = |attempt| {
-            let asked = self.inner.holder(partition, attempt).map(&call);
-            async { self.limited(asked?).await.map_err(Problem::of) }
+        let mut send = |attempt| {
+            let response = self.inner.export_client_for_attempt(partition, attempt).map(&rpc);
+            async { self.with_request_timeout(response?).await.map_err(AttemptError::classify) }
         };
-        ask_in_turn(self.inner.export_limits(), &mut ask).await
+        run_with_retries(self.inner.export_retry_limits(), &mut send).await
     }
 }
 
@@ -168,7 +168,7 @@ impl Export {
     /// Returns the number of finished partitions and the total number of partitions.
     #[must_use]
     pub fn progress(&self) -> (u32, u32) {
-        (self.done, self.inner.partition_count() + 1)
+        (self.partitions_done, self.inner.partition_count() + 1)
     }
 
     /// Returns the next chunk of records, or `None` when the export is complete.
@@ -177,55 +177,61 @@ impl Export {
     /// Fails if the nodes reject the request, or if the partition has no reachable replica. The export is
     /// then incomplete. Call this method again to resume it.
     pub async fn next(&mut self) -> Result<Option<pb::ExportChunk>, Error> {
-        let (done, all) = self.progress();
-        if done >= all {
+        let (done, total) = self.progress();
+        if done >= total {
             return Ok(None);
         }
         let inner = Arc::clone(&self.inner);
-        let chunk = ask_in_turn(inner.export_limits(), self).await?;
+        let chunk = run_with_retries(inner.export_retry_limits(), self).await?;
         if let Some(record) = chunk.records.last() {
             self.after_key = record.key.clone();
         }
         if chunk.last {
-            self.done += 1;
+            self.partitions_done += 1;
             (self.stream, self.after_key) = (None, Bytes::new());
         }
         Ok(Some(chunk))
     }
 
     /// Receives the next chunk. If no stream is open, first opens one to the replica that `attempt` selects.
-    async fn receive(&mut self, attempt: u32) -> Result<pb::ExportChunk, Problem> {
-        let limit = self.inner.step_timeout();
+    async fn receive_chunk(&mut self, attempt: u32) -> Result<pb::ExportChunk, AttemptError> {
+        let timeout = self.inner.export_attempt_timeout();
         let stream = match &mut self.stream {
             Some(stream) => stream,
-            none => {
+            empty_slot => {
                 // Export the global partition first, so that an import applies the policy before the
                 // sessions.
-                let partition = self.done.checked_sub(1).unwrap_or_else(|| self.inner.partition_count());
-                let mut node = self.inner.holder(partition, attempt)?;
+                let partition =
+                    self.partitions_done.checked_sub(1).unwrap_or_else(|| self.inner.partition_count());
+                let mut node = self.inner.export_client_for_attempt(partition, attempt)?;
                 let request = pb::ExportRequest {
                     namespace: self.namespace.clone(),
                     partition,
                     after_key: self.after_key.clone(),
                     include_tombstones: self.includes_tombstones,
                 };
-                none.insert(within(limit, node.export(request)).await.map_err(Problem::of)?.into_inner())
+                empty_slot.insert(
+                    await_with_timeout(timeout, node.export(request))
+                        .await
+                        .map_err(AttemptError::classify)?
+                        .into_inner(),
+                )
             }
         };
         // Only a chunk marked `last` completes a partition. If the stream ends before that, the node is
         // shutting down.
-        let ended = || Error::unavailable("the export stream ended before its last chunk");
-        let chunk = within(limit, stream.message()).await;
-        chunk.and_then(|chunk| chunk.ok_or_else(ended)).map_err(Problem::of)
+        let ended_early = || Error::unavailable("the export stream ended before its last chunk");
+        let chunk = await_with_timeout(timeout, stream.message()).await;
+        chunk.and_then(|chunk| chunk.ok_or_else(ended_early)).map_err(AttemptError::classify)
     }
 }
 
 /// Each attempt tries to receive the next chunk of the export.
-impl Attempts for Export {
+impl RetryableRequest for Export {
     type Answer = pb::ExportChunk;
 
-    async fn attempt(&mut self, number: u32) -> Result<pb::ExportChunk, Problem> {
-        let chunk = self.receive(number).await;
+    async fn attempt(&mut self, number: u32) -> Result<pb::ExportChunk, AttemptError> {
+        let chunk = self.receive_chunk(number).await;
         if chunk.is_err() {
             // The next attempt opens a new stream, which resumes after `after_key`.
             self.stream = None;
@@ -234,23 +240,27 @@ impl Attempts for Export {
     }
 }
 
-impl Inner {
-    fn step_timeout(&self) -> Duration {
+impl ClientInner {
+    fn export_attempt_timeout(&self) -> Duration {
         Duration::from_millis(self.config.request_timeout_ms.into())
     }
 
     /// Returns the retry limits for one export or import request. There is no overall deadline, because each
     /// attempt has its own timeout.
-    fn export_limits(&self) -> Limits<'_> {
-        let pauses = Some(self.pauses(self.config.backoff_max_ms));
-        Limits { attempts_max: ATTEMPTS_MAX, deadline: None, pauses }
+    fn export_retry_limits(&self) -> RetryLimits<'_> {
+        let backoff = Some(self.backoff(self.config.backoff_max_ms));
+        RetryLimits { attempts_max: ATTEMPTS_MAX, deadline: None, backoff }
     }
 
     /// Returns an export client for the replica of `partition` that this attempt should use. A missing
     /// replica is a retryable error, because a later layout may assign one.
-    fn holder(&self, partition: u32, attempt: u32) -> Result<ExportServiceClient<Channel>, Problem> {
-        let nobody = || Error::unavailable("the layout has no replica for the partition");
-        self.export_at(partition, attempt).ok_or_else(|| Problem::of(nobody()))
+    fn export_client_for_attempt(
+        &self,
+        partition: u32,
+        attempt: u32,
+    ) -> Result<ExportServiceClient<Channel>, AttemptError> {
+        let no_replica = || Error::unavailable("the layout has no replica for the partition");
+        self.export_client(partition, attempt).ok_or_else(|| AttemptError::classify(no_replica()))
     }
 }
 

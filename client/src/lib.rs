@@ -42,8 +42,8 @@ mod error;
 mod explain;
 mod export;
 mod model;
-mod next_node;
 mod pipeline;
+mod retry;
 mod routing;
 mod runtime;
 #[cfg(feature = "tokens")]

@@ -47,7 +47,7 @@ impl Environment {
     }
 
     /// Returns a uniformly distributed random number in `[0, 1)`.
-    pub(crate) fn random_unit(&self) -> f64 {
+    pub(crate) fn random_fraction(&self) -> f64 {
         self.rng.lock().random()
     }
 }
@@ -60,7 +60,7 @@ pub(crate) fn now() -> Instant {
 
 /// Returns the local wall clock time, in milliseconds since the Unix epoch.
 #[allow(clippy::disallowed_methods, reason = "this is the seam")]
-pub(crate) fn wall_ms() -> u64 {
+pub(crate) fn wall_clock_ms() -> u64 {
     let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     u64::try_from(since_epoch.as_millis()).unwrap_or(u64::MAX)
 }

@@ -4,27 +4,27 @@ use std::time::Duration;
 
 use tonic::Status;
 
-use crate::error::{Error, from_unary};
+use crate::error::{Error, from_unary_failure};
 use crate::runtime;
 
 /// Waits up to `limit` for a gRPC response, and converts a failure into an `Error`.
-pub(crate) async fn within<T>(
+pub(crate) async fn await_with_timeout<T>(
     limit: Duration,
-    call: impl Future<Output = Result<T, Status>>,
+    response: impl Future<Output = Result<T, Status>>,
 ) -> Result<T, Error> {
-    let until = runtime::now() + limit;
-    match tokio::time::timeout_at(until, call).await {
+    let deadline = runtime::now() + limit;
+    match tokio::time::timeout_at(deadline, response).await {
         // The channel also enforces the timeout that is sent to the node, and its timer may fire before this
         // one.
-        Ok(Err(status)) if is_of_the_channel(&status) && runtime::now() >= until => {
+        Ok(Err(status)) if is_transport_error(&status) && runtime::now() >= deadline => {
             Err(Error::DeadlineExceeded)
         }
-        Ok(answer) => answer.map_err(|status| from_unary(&status)),
+        Ok(result) => result.map_err(|status| from_unary_failure(&status)),
         Err(_) => Err(Error::DeadlineExceeded),
     }
 }
 
 /// Returns true if `status` comes from the local channel or connection, and not from a node's response.
-fn is_of_the_channel(status: &Status) -> bool {
+fn is_transport_error(status: &Status) -> bool {
     std::error::Error::source(status).is_some()
 }

@@ -9,16 +9,16 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use clap::{CommandFactory, Parser};
 use sojourn_base::env::Environment;
 use sojourn_base::security::ClusterKey;
-use sojourn_base::telemetry::{Logs, cores, record_bytes, record_bytes_within};
+use sojourn_base::telemetry::{Logs, cores, default_record_cache_bytes, record_cache_bytes_for_budget};
 use sojourn_config::Config;
-use sojourn_model::tokens::Tokens;
-use sojourn_storage::store::{SealedStore, SledStore, Store, claim_format};
+use sojourn_model::tokens::TokenIssuer;
+use sojourn_storage::store::{EncryptedStore, SledStore, Store, claim_format};
 use tokio::runtime::Runtime;
 use tokio::sync::Notify;
 
 use crate::console;
 use crate::recover::recover_majority;
-use crate::run::{Process, RunError, run_in};
+use crate::run::{Process, RunError, run_in_process};
 use crate::{check, disk_watch, http_server, open_files, probes, supervisor, token_endpoints};
 
 /// The Sojourn server. Runs one node of a cluster.
@@ -64,22 +64,22 @@ pub fn command() -> clap::Command {
 #[must_use]
 pub fn main() -> ExitCode {
     let arguments = Arguments::parse();
-    match start(&arguments) {
+    match run_command(&arguments) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            tell(&error);
+            print_error(&error);
             ExitCode::FAILURE
         }
     }
 }
 
 #[allow(clippy::print_stderr, reason = "logs may not be set up when this is needed")]
-fn tell(error: &RunError) {
+fn print_error(error: &RunError) {
     eprintln!("sojournd: {}", sojourn_net::hide_credentials(&error.to_string()));
 }
 
 #[allow(clippy::print_stdout, reason = "it is what was asked for")]
-fn start(arguments: &Arguments) -> Result<(), RunError> {
+fn run_command(arguments: &Arguments) -> Result<(), RunError> {
     if arguments.print_default_config {
         print!("{}", Config::default_text());
         return Ok(());
@@ -87,41 +87,43 @@ fn start(arguments: &Arguments) -> Result<(), RunError> {
     let Some(path) = &arguments.config else { return Ok(()) };
     let mut config = Config::read(path)?;
     if arguments.health {
-        return runtime()?.block_on(probes::ask(&config.api.health_listen)).map_err(RunError::Health);
+        return build_runtime()?
+            .block_on(probes::check_ready(&config.api.health_listen))
+            .map_err(RunError::Health);
     }
     if arguments.check {
-        runtime()?.block_on(check::check(&config, |told| println!("{told}")))?;
+        build_runtime()?.block_on(check::check_setup(&config, |message| println!("{message}")))?;
         println!("{} is valid", path.display());
         return Ok(());
     }
     // The setting is a memory target for the whole process (0 means automatic). The engine needs the share
     // that is available for cached records.
     config.engine.cache_bytes_max = match config.engine.cache_bytes_max {
-        0 => record_bytes(),
-        process_bytes => record_bytes_within(process_bytes),
+        0 => default_record_cache_bytes(),
+        process_bytes => record_cache_bytes_for_budget(process_bytes),
     };
     let env = Environment::real();
-    let runtime = runtime()?;
+    let runtime = build_runtime()?;
     let logs = {
         let _on_runtime = runtime.enter();
         Logs::start(&config.telemetry, &config.node.name, env.clock.clone()).map_err(RunError::Logs)?
     };
-    let is_to_begin_anew = AtomicBool::new(false);
+    let should_restart = AtomicBool::new(false);
     let outcome = runtime.block_on(async {
         let process = Process {
-            reload_requests: hang_ups()?,
+            reload_requests: listen_for_sighup()?,
             logs: Some(logs.clone()),
             cores: cores(),
             ..Process::default()
         };
-        let stopped = signal()?;
-        let disk_is_back =
-            disk_watch::takes_writes_again(process.disk_failed.clone(), config.node.data_dir.clone());
+        let stop_signal = shutdown_signal()?;
+        let disk_recovered =
+            disk_watch::wait_for_disk_recovery(process.disk_failed.clone(), config.node.data_dir.clone());
         let shutdown = async {
             tokio::select! {
-                () = stopped => {}
-                () = supervisor::parent_ends(), if arguments.until_input_ends => {}
-                () = disk_is_back => is_to_begin_anew.store(true, Ordering::Relaxed),
+                () = stop_signal => {}
+                () = supervisor::wait_for_stdin_close(), if arguments.until_input_ends => {}
+                () = disk_recovered => should_restart.store(true, Ordering::Relaxed),
             }
         };
         let store = open_store(&config, &env)?;
@@ -135,20 +137,20 @@ fn start(arguments: &Arguments) -> Result<(), RunError> {
         let routes = operations_routes(&config, &process, &env)?;
         let spawn = env.spawn.clone();
         tokio::select! {
-            ended = run_in(&process, config, env, store, shutdown) => ended,
+            node_result = run_in_process(&process, config, env, store, shutdown) => node_result,
             served = http_server::serve(&address, connections_max, routes, &*spawn), if !address.is_empty() => {
                 let detail = served.err().map_or_else(String::new, |error| error.to_string());
                 Err(RunError::Health(format!("cannot listen on {address} (api.health_listen): {detail}")))
             }
-            () = supervisor::tell_systemd(process.serving.watch()) => Ok(()),
+            () = supervisor::run_systemd_notifier(process.serving.watch()) => Ok(()),
         }
     });
     logs.finish();
     // The node has already had its graceful shutdown period, so wait only briefly for the remaining tasks.
     runtime.shutdown_timeout(std::time::Duration::from_secs(1));
     match outcome {
-        Ok(()) if !is_to_begin_anew.into_inner() => Ok(()),
-        Ok(()) | Err(RunError::Restart) => Err(RunError::Anew(disk_watch::begin_anew())),
+        Ok(()) if !should_restart.into_inner() => Ok(()),
+        Ok(()) | Err(RunError::Restart) => Err(RunError::Anew(disk_watch::restart_process())),
         Err(error) => Err(error),
     }
 }
@@ -161,10 +163,10 @@ fn operations_routes(
 ) -> Result<axum::Router, RunError> {
     let metrics_login = config.api.metrics_need_login.then(|| process.token_endpoints.clone());
     let secrets = config.keys.id_keys()?.token_secrets();
-    let tokens = Tokens::new(secrets, &config.node.cluster_id, config.api.token_algorithm);
+    let tokens = TokenIssuer::new(secrets, &config.node.cluster_id, config.api.token_algorithm);
     let listen_host = sojourn_net::split_address(&config.api.health_listen).map(|(host, _)| host);
-    let own_hosts = listen_host.into_iter().chain([config.node.advertised_host()]).map(str::to_owned);
-    let console_hosts = own_hosts.chain(config.api.console_hosts.clone()).collect();
+    let local_hosts = listen_host.into_iter().chain([config.node.advertised_host()]).map(str::to_owned);
+    let console_hosts = local_hosts.chain(config.api.console_hosts.clone()).collect();
     Ok(probes::routes(
         process.serving.clone(),
         process.metrics.clone(),
@@ -176,7 +178,7 @@ fn operations_routes(
     .merge(token_endpoints::routes(process.token_endpoints.clone())))
 }
 
-fn runtime() -> Result<Runtime, RunError> {
+fn build_runtime() -> Result<Runtime, RunError> {
     let built = tokio::runtime::Builder::new_multi_thread().enable_all().build();
     built.map_err(|error| RunError::Runtime(error.to_string()))
 }
@@ -186,42 +188,42 @@ fn open_store(config: &Config, env: &Environment) -> Result<Arc<dyn Store>, RunE
     let key = ClusterKey::read(&config.keys.cluster_key_file)?;
     let sled = SledStore::open(&config.node.data_dir, config.store.clone())?;
     claim_format(&*sled)?;
-    sled.start_upkeep(env);
-    let own = config.keys.disk_keys()?;
-    Ok(Arc::new(SealedStore::open_with(sled, &key.at_rest_key(), own.as_ref(), &env.rng)?))
+    sled.start_maintenance(env);
+    let disk_keys = config.keys.disk_keys()?;
+    Ok(Arc::new(EncryptedStore::open_with(sled, &key.at_rest_key(), disk_keys.as_ref(), &env.rng)?))
 }
 
 /// Returns a `Notify` that is signaled on every SIGHUP, the conventional request for a daemon to reload its
 /// files.
 #[cfg(unix)]
 #[allow(clippy::disallowed_methods, reason = "signals are of the process, which no simulation has")]
-fn hang_ups() -> Result<Arc<Notify>, RunError> {
+fn listen_for_sighup() -> Result<Arc<Notify>, RunError> {
     use tokio::signal::unix::{SignalKind, signal};
-    let failed = |error: std::io::Error| RunError::Runtime(error.to_string());
-    let mut hang_ups = signal(SignalKind::hangup()).map_err(failed)?;
-    let heard = Arc::new(Notify::new());
-    let told = heard.clone();
+    let to_run_error = |error: std::io::Error| RunError::Runtime(error.to_string());
+    let mut hang_ups = signal(SignalKind::hangup()).map_err(to_run_error)?;
+    let reload_requests = Arc::new(Notify::new());
+    let notifier = reload_requests.clone();
     tokio::spawn(async move {
         while hang_ups.recv().await.is_some() {
-            told.notify_one();
+            notifier.notify_one();
         }
     });
-    Ok(heard)
+    Ok(reload_requests)
 }
 
 /// Returns a `Notify` that is never signaled, because this platform has no SIGHUP.
 #[cfg(not(unix))]
-fn hang_ups() -> Result<Arc<Notify>, RunError> {
+fn listen_for_sighup() -> Result<Arc<Notify>, RunError> {
     Ok(Arc::default())
 }
 
 /// Returns a future that completes on SIGTERM or SIGINT.
 #[cfg(unix)]
-fn signal() -> Result<impl Future<Output = ()>, RunError> {
+fn shutdown_signal() -> Result<impl Future<Output = ()>, RunError> {
     use tokio::signal::unix::{SignalKind, signal};
-    let failed = |error: std::io::Error| RunError::Runtime(error.to_string());
-    let mut terminate = signal(SignalKind::terminate()).map_err(failed)?;
-    let mut interrupt = signal(SignalKind::interrupt()).map_err(failed)?;
+    let to_run_error = |error: std::io::Error| RunError::Runtime(error.to_string());
+    let mut terminate = signal(SignalKind::terminate()).map_err(to_run_error)?;
+    let mut interrupt = signal(SignalKind::interrupt()).map_err(to_run_error)?;
     Ok(async move {
         tokio::select! {
             _ = terminate.recv() => {}
@@ -232,7 +234,7 @@ fn signal() -> Result<impl Future<Output = ()>, RunError> {
 
 /// Returns a future that completes on Ctrl-C.
 #[cfg(not(unix))]
-fn signal() -> Result<impl Future<Output = ()>, RunError> {
+fn shutdown_signal() -> Result<impl Future<Output = ()>, RunError> {
     Ok(async {
         // An error means that signals are unavailable. The process then runs until it is killed.
         if tokio::signal::ctrl_c().await.is_err() {
@@ -244,7 +246,7 @@ fn signal() -> Result<impl Future<Output = ()>, RunError> {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn the_documentation_shows_commands_that_parse() {
+    fn documented_commands_parse() {
         let parser = super::command();
         let checked = sojourn_docs::check_commands(&parser).unwrap_or_else(|error| panic!("{error}"));
         assert!(checked > 2, "only {checked} commands were found");

@@ -14,7 +14,7 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use sojourn_base::env::{Connection, Spawn};
-use sojourn_base::transport::{EvictingSlots, Slot};
+use sojourn_base::transport::{ConnectionSlot, EvictingSlots};
 use tokio::net::TcpListener;
 use tower::ServiceExt;
 
@@ -26,7 +26,7 @@ const HEADER_BYTES_MAX: usize = 64 << 10;
 /// The maximum size of a request body. It leaves room for the largest token, which is 16 KiB.
 const BODY_BYTES_MAX: usize = 32 << 10;
 /// How long to wait after a failed accept.
-const ACCEPT_RETRY: Duration = Duration::from_millis(50);
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// Serves `routes` on `address` until the process exits.
 ///
@@ -52,17 +52,17 @@ pub(crate) async fn serve(
             }
             Err(error) => {
                 tracing::warn!(%error, "cannot accept an HTTP connection");
-                tokio::time::sleep(ACCEPT_RETRY).await;
+                tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
             }
         }
     }
 }
 
-async fn serve_connection(stream: impl Connection, from: SocketAddr, slot: Slot, routes: Router) {
+async fn serve_connection(stream: impl Connection, from: SocketAddr, slot: ConnectionSlot, routes: Router) {
     let service = service_fn(|mut request: Request<Incoming>| {
         slot.touch();
         request.extensions_mut().insert(ConnectInfo(from));
-        respond(routes.clone(), request)
+        handle_request(routes.clone(), request)
     });
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())
@@ -74,7 +74,10 @@ async fn serve_connection(stream: impl Connection, from: SocketAddr, slot: Slot,
     }
 }
 
-async fn respond(routes: Router, request: Request<Incoming>) -> Result<Response, std::convert::Infallible> {
+async fn handle_request(
+    routes: Router,
+    request: Request<Incoming>,
+) -> Result<Response, std::convert::Infallible> {
     // CSRF protection: a browser may attach a cookie or a cached password to a cross-origin request. Browsers
     // set this header, and scripts cannot forge it.
     let site = request.headers().get("sec-fetch-site");
@@ -92,7 +95,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn an_idle_or_slow_connection_is_closed() {
+    async fn closes_idle_and_slow_connections() {
         for (sent, status) in [
             ("", ""),
             ("POST / HTTP/1.1\r\nhost:", ""),

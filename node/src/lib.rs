@@ -11,11 +11,11 @@
 //!
 //! Start with `run.rs`.
 
+mod admission;
 mod check;
 pub mod console;
 pub mod daemon;
 mod disk_watch;
-mod gate;
 mod http_server;
 mod old_snapshot;
 mod open_files;

@@ -1,17 +1,17 @@
 //! Handles a disk rollback, which the node detects when its peers show that it started from an old disk
 //! snapshot.
 
-use sojourn_membership::Members;
-use sojourn_storage::engine::{Engine, Rollback};
+use sojourn_membership::MembershipHandle;
+use sojourn_storage::engine::{Engine, RollbackAction};
 
 use crate::run::RunError;
 
 /// Handles each disk rollback that the engine detects. Returns only if the node must stop or restart.
-pub(crate) async fn watch(engine: &Engine, members: &Members) -> RunError {
-    let mut rollbacks = engine.rollbacks();
+pub(crate) async fn watch_for_rollback(engine: &Engine, members: &MembershipHandle) -> RunError {
+    let mut rollbacks = engine.subscribe_rollbacks();
     loop {
-        let found = *rollbacks.borrow_and_update();
-        if let Some(rollback) = found {
+        let detected = *rollbacks.borrow_and_update();
+        if let Some(rollback) = detected {
             tracing::warn!(
                 ?rollback,
                 "this node started from an old snapshot of its disk; writes that existed only on the newer \
@@ -23,7 +23,7 @@ pub(crate) async fn watch(engine: &Engine, members: &Members) -> RunError {
             if let Err(error) = engine.store_rollback(rollback).await {
                 return error.into();
             }
-            if rollback != Rollback::CatchUp {
+            if rollback != RollbackAction::CatchUp {
                 return RunError::Restart;
             }
         }

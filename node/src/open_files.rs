@@ -8,8 +8,8 @@ const CONNECTIONS_MIN: usize = 16;
 /// Raises the process's open file limit to the hard limit, and lowers the connection limits if they still
 /// exceed it.
 pub(crate) fn fit_connection_limits(config: &mut Config) {
-    if let Some(limit) = raise_limit()
-        && fit(config, limit)
+    if let Some(limit) = raise_open_file_limit()
+        && scale_down_limits(config, limit)
     {
         tracing::warn!(
             open_files_max = limit,
@@ -23,7 +23,7 @@ pub(crate) fn fit_connection_limits(config: &mut Config) {
 }
 
 #[cfg(target_os = "linux")]
-fn raise_limit() -> Option<usize> {
+fn raise_open_file_limit() -> Option<usize> {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
     let limit = getrlimit(Resource::Nofile);
@@ -32,13 +32,13 @@ fn raise_limit() -> Option<usize> {
 }
 
 #[cfg(not(target_os = "linux"))]
-fn raise_limit() -> Option<usize> {
+fn raise_open_file_limit() -> Option<usize> {
     None
 }
 
 /// Scales down the connection limits of all ports by the same factor, so that they fit in `open_files_max`.
 /// Returns whether that was necessary.
-fn fit(config: &mut Config, open_files_max: usize) -> bool {
+fn scale_down_limits(config: &mut Config, open_files_max: usize) -> bool {
     let mut limits = vec![&mut config.transport.connections_max];
     limits.extend((!config.redis.listen.is_empty()).then_some(&mut config.redis.connections_max));
     limits.extend((!config.api.health_listen.is_empty()).then_some(&mut config.api.http_connections_max));
@@ -61,12 +61,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_limits_shrink_only_if_they_do_not_fit() {
+    fn lowers_limits_only_if_they_exceed_open_file_limit() {
         let mut config = Config::parse(&Config::default_text()).unwrap();
         config.redis.listen = "127.0.0.1:1".to_owned();
         config.api.health_listen = "127.0.0.1:2".to_owned();
         let mut fitted = |open_files_max| {
-            fit(&mut config, open_files_max);
+            scale_down_limits(&mut config, open_files_max);
             [config.transport.connections_max, config.redis.connections_max, config.api.http_connections_max]
         };
         assert_eq!(fitted(65_536), [10_000, 10_000, 1_024]);

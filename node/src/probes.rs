@@ -17,18 +17,18 @@ use sojourn_base::env::Clock;
 use sojourn_base::telemetry::Readiness;
 use sojourn_files::quantity::parse_duration;
 use sojourn_grpc::Metrics;
-use sojourn_model::tokens::Tokens;
+use sojourn_model::tokens::TokenIssuer;
 use tokio::net::TcpStream;
 
 use crate::token_endpoints;
 
 /// How long `sojournd --health` waits for the node to respond.
-const ANSWER_MAX: Duration = Duration::from_secs(2);
+const HEALTH_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The content type of the OpenMetrics text format, which Prometheus scrapes.
-const METRICS_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+const METRICS_CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
-const KEYS_TYPE: &str = "application/jwk-set+json";
+const JWKS_CONTENT_TYPE: &str = "application/jwk-set+json";
 
 /// Builds the routes for `/livez`, `/readyz`, `/metrics` and `/.well-known/jwks.json`.
 ///
@@ -36,14 +36,14 @@ const KEYS_TYPE: &str = "application/jwk-set+json";
 pub(crate) fn routes(
     readiness: Arc<Readiness>,
     metrics: Arc<OnceLock<Metrics>>,
-    metrics_login: Option<token_endpoints::Shared>,
-    tokens: Tokens,
+    metrics_login: Option<token_endpoints::SharedTokenEndpoints>,
+    tokens: TokenIssuer,
     clock: Arc<dyn Clock>,
 ) -> Router {
     let tokens = Arc::new(tokens);
     let keys = move || {
         let keys = tokens.key_set(clock.wall_ms());
-        async move { ([(CONTENT_TYPE, KEYS_TYPE)], keys) }
+        async move { ([(CONTENT_TYPE, JWKS_CONTENT_TYPE)], keys) }
     };
     let lag_source = metrics.clone();
     let ready = move |uri: Uri| {
@@ -53,7 +53,7 @@ pub(crate) fn routes(
     Router::new()
         .route("/livez", get(|| async { "alive\n" }))
         .route("/readyz", get(ready))
-        .route("/metrics", get(move |from, headers| tell(metrics, metrics_login, from, headers)))
+        .route("/metrics", get(move |from, headers| serve_metrics(metrics, metrics_login, from, headers)))
         .route("/.well-known/jwks.json", get(keys))
 }
 
@@ -65,15 +65,15 @@ fn readyz(
     lag: impl FnOnce() -> Option<Duration>,
 ) -> (StatusCode, String) {
     // Other parameters are ignored: health checkers add their own, for example to bypass caches.
-    let bound =
+    let max_lag =
         query.into_iter().flat_map(|query| query.split('&')).find_map(|pair| pair.strip_prefix("max_lag="));
-    let Ok(bound) = bound.map(parse_duration).transpose() else {
+    let Ok(max_lag) = max_lag.map(parse_duration).transpose() else {
         return (StatusCode::BAD_REQUEST, "max_lag must be a duration, such as 5s or 500ms\n".to_owned());
     };
     if !is_ready {
         return (StatusCode::SERVICE_UNAVAILABLE, "not ready\n".to_owned());
     }
-    match bound.and_then(|bound| lag().filter(|lag| *lag > bound)) {
+    match max_lag.and_then(|max_lag| lag().filter(|lag| *lag > max_lag)) {
         Some(lag) => {
             (StatusCode::SERVICE_UNAVAILABLE, format!("not ready: the lag is {} ms\n", lag.as_millis()))
         }
@@ -85,46 +85,46 @@ fn readyz(
 ///
 /// # Errors
 /// Fails if `address` is empty, or if the node is not ready or does not respond.
-pub(crate) async fn ask(address: &str) -> Result<(), String> {
+pub(crate) async fn check_ready(address: &str) -> Result<(), String> {
     if address.is_empty() {
         return Err("cannot check the node's health because api.health_listen is not set".to_owned());
     }
-    let answer = tokio::time::timeout(ANSWER_MAX, status(address)).await;
-    match answer.map_err(|_| format!("{address} did not respond in time"))? {
+    let response = tokio::time::timeout(HEALTH_CHECK_TIMEOUT, fetch_readyz_status(address)).await;
+    match response.map_err(|_| format!("{address} did not respond in time"))? {
         Ok(StatusCode::OK) => Ok(()),
         Ok(_) => Err(format!("the node at {address} is not ready")),
         Err(error) => Err(format!("{address} did not respond: {error}")),
     }
 }
 
-async fn status(address: &str) -> Result<StatusCode, Box<dyn std::error::Error + Send + Sync>> {
+async fn fetch_readyz_status(address: &str) -> Result<StatusCode, Box<dyn std::error::Error + Send + Sync>> {
     // `address` may be a wildcard such as `0.0.0.0`. Connecting to it reaches the local machine.
     let stream = TokioIo::new(TcpStream::connect(address).await?);
     let (mut sender, connection) = hyper::client::conn::http1::handshake::<_, Body>(stream).await?;
     let request = Request::get("/readyz").header(HOST, address).body(Body::empty())?;
     // hyper performs I/O only while `connection` is polled, so it must run alongside the request.
     tokio::select! {
-        answer = sender.send_request(request) => Ok(answer?.status()),
-        ended = connection => Err(ended.err().map_or_else(|| "the connection was closed".into(), Into::into)),
+        response = sender.send_request(request) => Ok(response?.status()),
+        closed = connection => Err(closed.err().map_or_else(|| "the connection was closed".into(), Into::into)),
     }
 }
 
-async fn tell(
+async fn serve_metrics(
     metrics: Arc<OnceLock<Metrics>>,
-    login: Option<token_endpoints::Shared>,
+    login: Option<token_endpoints::SharedTokenEndpoints>,
     ConnectInfo(from): ConnectInfo<SocketAddr>,
     headers: HeaderMap,
 ) -> Response {
     if let Some(login) = login
-        && let Some(refusal) = token_endpoints::refusal_of_metrics(&login, from, &headers).await
+        && let Some(rejection) = token_endpoints::reject_unauthorized_scrape(&login, from, &headers).await
     {
-        return refusal;
+        return rejection;
     }
     let Some(metrics) = metrics.get() else {
         return (StatusCode::SERVICE_UNAVAILABLE, "the node is starting\n").into_response();
     };
     match metrics.text().await {
-        Ok(text) => ([(CONTENT_TYPE, METRICS_TYPE)], text).into_response(),
+        Ok(text) => ([(CONTENT_TYPE, METRICS_CONTENT_TYPE)], text).into_response(),
         Err(error) => {
             tracing::error!(%error, "cannot encode metrics");
             StatusCode::INTERNAL_SERVER_ERROR.into_response()
@@ -137,7 +137,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_lag_counts_only_with_a_bound() {
+    fn readyz_checks_lag_only_with_max_lag_parameter() {
         let status = |query, is_ready| readyz(query, is_ready, || Some(Duration::from_secs(7))).0.as_u16();
         assert_eq!(status(None, true), 200);
         assert_eq!(status(Some("nocache=1"), true), 200);

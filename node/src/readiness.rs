@@ -6,7 +6,7 @@ use sojourn_base::env::Environment;
 use sojourn_base::telemetry::Readiness;
 use sojourn_membership::MembershipWatch;
 use sojourn_model::session::ReplicaId;
-use sojourn_replication::{Company, Replication};
+use sojourn_replication::{RegionConnectivity, Replication};
 use sojourn_storage::engine::{ClockState, ClockVerdict, Engine};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -16,37 +16,40 @@ use tokio_util::sync::CancellationToken;
 /// A node is ready while the membership lets it serve requests, its clock has been checked against its peers,
 /// and it has the same cluster key as they do. After a start, it first reconnects to most nodes in its
 /// region, if they are reachable. Losing those links later does not affect readiness.
-pub(crate) fn follow_readiness(
-    own: ReplicaId,
+pub(crate) fn spawn_readiness_task(
+    local_id: ReplicaId,
     mut membership: MembershipWatch,
-    (mut clock, mut company): (watch::Receiver<ClockVerdict>, watch::Receiver<Company>),
+    (mut clock, mut connectivity): (watch::Receiver<ClockVerdict>, watch::Receiver<RegionConnectivity>),
     readiness: &Arc<Readiness>,
     stopping: &CancellationToken,
     env: &Environment,
 ) {
-    let (readiness, stopping) = (readiness.clone(), stopping.clone());
-    let follow = async move {
+    let readiness = readiness.clone();
+    let stopping = stopping.clone();
+    let task = async move {
         loop {
-            let now = membership.borrow_and_update().clone();
-            let is_awaited = company.borrow_and_update().is_awaited;
-            let takes_calls = now.takes_calls(own) && now.foreign_key(own).is_none() && !is_awaited;
+            let current = membership.borrow_and_update().clone();
+            let is_waiting_for_region = connectivity.borrow_and_update().is_awaited;
+            let may_serve = current.serves_traffic(local_id)
+                && current.key_mismatch(local_id).is_none()
+                && !is_waiting_for_region;
             let clock_state = clock.borrow_and_update().state;
             let is_clock_usable = !matches!(clock_state, ClockState::Off | ClockState::Waiting);
-            readiness.set(takes_calls && is_clock_usable && !stopping.is_cancelled());
+            readiness.set(may_serve && is_clock_usable && !stopping.is_cancelled());
             tokio::select! {
                 () = stopping.cancelled() => break,
                 changed = membership.changed() => if changed.is_err() { break },
                 changed = clock.changed() => if changed.is_err() { break },
-                changed = company.changed() => if changed.is_err() { break },
+                changed = connectivity.changed() => if changed.is_err() { break },
             }
         }
         readiness.set(false);
     };
-    env.spawn.spawn("run.readiness", Box::pin(follow));
+    env.spawn.spawn("run.readiness", Box::pin(task));
 }
 
 /// Spawns the task that lets this node own partitions only while it is ready and its disk is writable.
-pub(crate) fn follow_serving(
+pub(crate) fn spawn_serving_task(
     readiness: &Readiness,
     engine: Arc<Engine>,
     replication: Arc<Replication>,
@@ -55,17 +58,17 @@ pub(crate) fn follow_serving(
 ) {
     let mut is_ready = readiness.watch();
     let stopping = stopping.clone();
-    let follow = async move {
+    let task = async move {
         while !stopping.is_cancelled() {
             let is_healthy = engine.health().is_ok();
             replication.set_serving(*is_ready.borrow_and_update() && is_healthy);
             tokio::select! {
                 () = stopping.cancelled() => {}
-                () = engine.failed(), if is_healthy => {}
+                () = engine.wait_for_failure(), if is_healthy => {}
                 changed = is_ready.changed() => if changed.is_err() { break },
             }
         }
         replication.set_serving(false);
     };
-    env.spawn.spawn("run.serving", Box::pin(follow));
+    env.spawn.spawn("run.serving", Box::pin(task));
 }

@@ -11,7 +11,7 @@ use sojourn_base::env::Environment;
 use sojourn_base::security::NodeTls;
 use sojourn_base::transport::{PeerChannels, PeerExpectation, TlsChannels};
 use sojourn_config::Config;
-use sojourn_membership::recovery::{GivenUp, Heard, Survivor, Unfit};
+use sojourn_membership::recovery::{RecoveryError, RecoveryLosses, RecoveryPeerStatus, Survivor};
 use sojourn_membership::{Disk, MembershipError, Node};
 use sojourn_model::session::ReplicaId;
 use sojourn_proto::cluster::v1::cluster_service_client::ClusterServiceClient;
@@ -31,63 +31,70 @@ pub async fn recover_majority(
     store: Arc<dyn Store>,
     lost: &[String],
 ) -> Result<String, RunError> {
-    let (cluster_id, identity) = (&config.node.cluster_id, config.node.identity());
+    let cluster_id = &config.node.cluster_id;
+    let identity = config.node.identity();
     let tls = NodeTls::load(&config.tls, cluster_id, &identity, env.clock.clone())?;
     let channels = TlsChannels::new(env.clone(), tls, config.transport.clone(), config.node.routes.clone());
     let disk = Disk::new(store, env.spawn.clone());
     let survivor = Survivor::read(&disk).await?;
     let timeout = Duration::from_millis(config.membership.call_timeout_ms);
-    let others = survivor.others();
-    let answers = others.iter().map(|node| {
-        let asked = tokio::time::timeout(timeout, ask(&channels, node, survivor.log_end()));
-        async move { Some((node.replica, asked.await.ok()??)) }
+    let others = survivor.other_nodes();
+    let queries = others.iter().map(|node| {
+        let query = tokio::time::timeout(timeout, query_peer(&channels, node, survivor.log_end()));
+        async move { Some((node.replica, query.await.ok()??)) }
     });
-    let heard: BTreeMap<ReplicaId, Heard> = join_all(answers).await.into_iter().flatten().collect();
-    if let Err(Unfit::Silent(names)) = survivor.check(&heard, lost) {
-        let all: Vec<String> = lost.iter().chain(&names).cloned().collect();
-        let given_up = survivor.given_up(&all);
-        tracing::warn!("result of recovering without the unresponsive nodes: {}", consequences(&given_up));
-        return Err(MembershipError::Unfit(Unfit::Silent(names)).into());
+    let reports: BTreeMap<ReplicaId, RecoveryPeerStatus> =
+        join_all(queries).await.into_iter().flatten().collect();
+    if let Err(RecoveryError::Silent(names)) = survivor.check(&reports, lost) {
+        let all_lost: Vec<String> = lost.iter().chain(&names).cloned().collect();
+        let losses = survivor.losses(&all_lost);
+        tracing::warn!("result of recovering without the unresponsive nodes: {}", describe_losses(&losses));
+        return Err(MembershipError::Unfit(RecoveryError::Silent(names)).into());
     }
-    let given_up = survivor.recover(&disk, &heard, lost).await?;
+    let losses = survivor.recover(&disk, &reports, lost).await?;
     Ok(format!(
         "{}\nStart this node now; the other surviving nodes will follow it automatically. Never start a lost \
          node with its old data directory, because the cluster will reject it. With an empty data directory \
          it joins as a new node, and it can keep its old name.",
-        consequences(&given_up)
+        describe_losses(&losses)
     ))
 }
 
 /// Queries `node` for the end of its Raft log and its connected peers. Returns `None` if it does not respond.
-async fn ask(channels: &TlsChannels, node: &Node, own_end: (u64, u64)) -> Option<Heard> {
+async fn query_peer(
+    channels: &TlsChannels,
+    node: &Node,
+    local_log_end: (u64, u64),
+) -> Option<RecoveryPeerStatus> {
     let expected = PeerExpectation::Node { name: node.name.clone(), region: node.region.clone() };
     let mut client = ClusterServiceClient::new(channels.channel(&node.address, expected));
     let status = client.get_status(GetStatusRequest::default()).await.ok()?.into_inner();
     // Check the replica ID, because another node may have taken over this name and address.
-    status.node.as_ref().filter(|answering| answering.replica_id == u32::from(node.replica.0))?;
+    status.node.as_ref().filter(|responder| responder.replica_id == u32::from(node.replica.0))?;
     let mut log_end = (status.raft_log_term, status.raft_log_index);
     if log_end == (0, 0) {
         // Nodes from earlier releases do not report the end of their Raft log, only the entries that they
         // have applied.
-        log_end = (own_end.0, client.list_members(ListMembersRequest {}).await.ok()?.into_inner().epoch);
+        log_end =
+            (local_log_end.0, client.list_members(ListMembersRequest {}).await.ok()?.into_inner().epoch);
     }
     let linked = status.peers.iter().filter(|peer| peer.connected);
     let linked = linked.filter_map(|peer| u16::try_from(peer.replica_id).ok().map(ReplicaId)).collect();
-    Some(Heard { log_end, linked })
+    Some(RecoveryPeerStatus { log_end, linked })
 }
 
-fn consequences(given_up: &GivenUp) -> String {
+fn describe_losses(losses: &RecoveryLosses) -> String {
     let mut text = format!(
         "Nodes removed: {}. Writes that had not reached any other node are lost, as are membership changes \
          known only to these nodes.",
-        given_up.nodes.join(", ")
+        losses.nodes.join(", ")
     );
-    if !given_up.partitions.is_empty() {
+    if !losses.partitions.is_empty() {
         // Writing to a string cannot fail.
         let _ = write!(
             text,
             " They were the only replicas of {} partitions; all sessions in those partitions are lost.",
-            given_up.partitions.len()
+            losses.partitions.len()
         );
     }
     text

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sojourn_base::env::Environment;
-use sojourn_base::security::{NodeTls, Passwords, TlsFiles, WARNING_DAYS};
+use sojourn_base::security::{CERTIFICATE_EXPIRY_WARNING_DAYS, NodeTls, Passwords, TlsFiles};
 use sojourn_config::Config;
 use sojourn_service::access::{Access, Grants};
 use tokio::sync::Notify;
@@ -14,29 +14,29 @@ use zeroize::Zeroizing;
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// How long a changed file must stay the same before it is reloaded. Editors truncate a file before they
 /// write it, and loading empty grants would close every stream.
-const SETTLE_TIME: Duration = Duration::from_millis(100);
+const DEBOUNCE_INTERVAL: Duration = Duration::from_millis(100);
 const EXPIRY_WARNING_INTERVAL: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// Content hashes of the TLS files and the grants file, for detecting changes.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Snapshot {
+pub(crate) struct FileHashes {
     tls: blake3::Hash,
     grants: blake3::Hash,
 }
 
-impl Snapshot {
+impl FileHashes {
     /// Hashes the files that `config` names. Call this before loading the files, so that a change in between
     /// is not missed.
-    pub(crate) fn take(config: &Config) -> Self {
+    pub(crate) fn compute(config: &Config) -> Self {
         let TlsFiles { cert_file, key_file, ca_file, crl_file } = &config.tls;
         Self {
-            tls: hash([cert_file, key_file, ca_file].into_iter().chain(crl_file)),
-            grants: hash([&config.access.grants_file]),
+            tls: hash_files([cert_file, key_file, ca_file].into_iter().chain(crl_file)),
+            grants: hash_files([&config.access.grants_file]),
         }
     }
 }
 
-fn hash<'a>(paths: impl IntoIterator<Item = &'a PathBuf>) -> blake3::Hash {
+fn hash_files<'a>(paths: impl IntoIterator<Item = &'a PathBuf>) -> blake3::Hash {
     let mut hasher = blake3::Hasher::new();
     for content in paths.into_iter().map(|path| std::fs::read(path).map(Zeroizing::new)) {
         // Include whether the read succeeded, so that an unreadable file differs from an empty one.
@@ -53,26 +53,27 @@ pub(crate) struct Reloader {
     pub(crate) access: Arc<Access>,
     pub(crate) passwords: Vec<Arc<Passwords>>,
     /// Notified to request an immediate reload, without waiting for the next poll.
-    pub(crate) requests: Arc<Notify>,
+    pub(crate) reload_requests: Arc<Notify>,
 }
 
 impl Reloader {
     /// Polls and reloads the files until the runtime shuts down. If a changed file is invalid, its previous
     /// content stays in effect.
-    pub(crate) async fn run(self, mut loaded: Snapshot) -> Option<()> {
+    pub(crate) async fn run(self, mut loaded: FileHashes) -> Option<()> {
         let reloader = Arc::new(self);
         let mut next_warning = Duration::ZERO;
         loop {
-            reloader.warn_of_expiry(&mut next_warning);
+            reloader.warn_if_certificate_expires_soon(&mut next_warning);
             let is_requested =
-                tokio::time::timeout(POLL_INTERVAL, reloader.requests.notified()).await.is_ok();
-            let mut current = reloader.blocking(|this| Snapshot::take(&this.config)).await?;
+                tokio::time::timeout(POLL_INTERVAL, reloader.reload_requests.notified()).await.is_ok();
+            let mut current =
+                reloader.run_on_blocking_thread(|this| FileHashes::compute(&this.config)).await?;
             let mut previous = loaded;
             // Wait until two consecutive reads agree, so that a partially written file is not loaded.
             while current != previous && !is_requested {
-                tokio::time::sleep(SETTLE_TIME).await;
+                tokio::time::sleep(DEBOUNCE_INTERVAL).await;
                 previous = current;
-                current = reloader.blocking(|this| Snapshot::take(&this.config)).await?;
+                current = reloader.run_on_blocking_thread(|this| FileHashes::compute(&this.config)).await?;
             }
             let reload = move |this: &Self| {
                 if is_requested || current.tls != loaded.tls {
@@ -83,14 +84,14 @@ impl Reloader {
                 }
                 this.passwords.iter().for_each(|passwords| passwords.reload());
             };
-            reloader.blocking(reload).await?;
+            reloader.run_on_blocking_thread(reload).await?;
             // Update the hashes even if a reload failed, so that the same invalid file is not reported on
             // every poll.
             loaded = current;
         }
     }
 
-    async fn blocking<T: Send + 'static>(
+    async fn run_on_blocking_thread<T: Send + 'static>(
         self: &Arc<Self>,
         work: impl FnOnce(&Self) -> T + Send + 'static,
     ) -> Option<T> {
@@ -120,7 +121,7 @@ impl Reloader {
     fn reload_grants(&self) {
         match Grants::read(&self.config.access.grants_file) {
             Ok(grants) => {
-                self.access.renew(grants);
+                self.access.replace_grants(grants);
                 tracing::info!("reloaded the grants file");
             }
             Err(error) => {
@@ -132,10 +133,10 @@ impl Reloader {
         }
     }
 
-    fn warn_of_expiry(&self, next_warning: &mut Duration) {
+    fn warn_if_certificate_expires_soon(&self, next_warning: &mut Duration) {
         let now = self.env.clock.monotonic();
         let days_left = self.tls.days_left();
-        if days_left < WARNING_DAYS && now >= *next_warning {
+        if days_left < CERTIFICATE_EXPIRY_WARNING_DAYS && now >= *next_warning {
             *next_warning = now + EXPIRY_WARNING_INTERVAL;
             tracing::warn!(days_left, "this node's certificate expires soon; renew it");
         }

@@ -11,13 +11,13 @@ use sojourn_base::security::keys::KeyError;
 use sojourn_base::security::{ClusterKey, NodeTls, Passwords, TlsError};
 use sojourn_base::telemetry::{Counters, Logs, Readiness};
 use sojourn_base::transport::{
-    ClientBuffers, PeerChannels, SharedListener, TlsChannels, TransportError, serve_members, serve_while,
-    while_starting,
+    ClientBuffers, PeerChannels, SharedListener, TlsChannels, TransportError, serve_while,
+    serve_with_admission, startup_routes,
 };
 use sojourn_config::{Config, ConfigError};
-use sojourn_grpc::{Api, ApiParts, Endings, Metrics, TokenEndpoints};
-use sojourn_membership::{Lobby, LocalNode, Members, MembershipError};
-use sojourn_model::tokens::Tokens;
+use sojourn_grpc::{Api, ApiParts, Metrics, StreamShutdown, TokenEndpoints};
+use sojourn_membership::{LocalNode, MembershipError, MembershipHandle, StartupService};
+use sojourn_model::tokens::TokenIssuer;
 use sojourn_redis::{RedisListener, RedisParts, RedisServer};
 use sojourn_replication::Replication;
 use sojourn_service::access::{Access, Grants, GrantsError};
@@ -28,11 +28,11 @@ use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 
+use crate::admission::GrpcAdmission;
 use crate::console::{Console, ConsoleParts};
-use crate::gate::Gate;
 use crate::old_snapshot;
-use crate::readiness::{follow_readiness, follow_serving};
-use crate::reload::{Reloader, Snapshot};
+use crate::readiness::{spawn_readiness_task, spawn_serving_task};
+use crate::reload::{FileHashes, Reloader};
 
 /// How long to wait during shutdown for idle connections to close.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
@@ -137,7 +137,7 @@ pub async fn run(
     store: Arc<dyn Store>,
     shutdown: impl Future<Output = ()>,
 ) -> Result<(), RunError> {
-    run_in(&Process::default(), config, env, store, shutdown).await
+    run_in_process(&Process::default(), config, env, store, shutdown).await
 }
 
 /// Runs a node until `shutdown` completes or a fatal error occurs, and shares its readiness, metrics and
@@ -151,7 +151,7 @@ pub async fn run(
 ///
 /// # Errors
 /// Returns the error that prevented the node from starting, or that stopped it.
-pub async fn run_in(
+pub async fn run_in_process(
     process: &Process,
     config: Config,
     env: Environment,
@@ -160,39 +160,42 @@ pub async fn run_in(
 ) -> Result<(), RunError> {
     config.validate()?;
     // Hash the files before loading them, so that the reloader notices a change in between.
-    let loaded = Snapshot::take(&config);
+    let file_hashes = FileHashes::compute(&config);
     let key = ClusterKey::read(&config.keys.cluster_key_file)?;
-    let (cluster_id, identity) = (&config.node.cluster_id, config.node.identity());
+    let cluster_id = &config.node.cluster_id;
+    let identity = config.node.identity();
     let tls = NodeTls::load(&config.tls, cluster_id, &identity, env.clock.clone())?;
     let listener = env.network.listen(&config.node.listen).await.map_err(|error| RunError::Listen {
         address: config.node.listen.clone(),
         detail: error.to_string(),
     })?;
-    for problem in tls.problems(config.node.advertised_host()) {
+    for problem in tls.certificate_problems(config.node.advertised_host()) {
         tracing::warn!(
             certificate = %config.tls.cert_file.display(),
             "problem with this node's certificate: {problem}"
         );
     }
-    let mut redis = RedisDoor::open(&config, &tls, &env).await?;
-    let token_clients = Arc::new(Passwords::read(config.token_client_passwords()));
-    if let Some(problem) = token_clients.problem() {
+    let mut redis = RedisPort::open(&config, &tls, &env).await?;
+    let token_clients = Arc::new(Passwords::read(config.token_client_password_files()));
+    if let Some(problem) = token_clients.load_error() {
         return Err(RunError::TokenClients(problem));
     }
     // An unusable console password does not prevent startup. The console reports the problem at each login
     // attempt instead.
-    let console_password = Arc::new(Passwords::read(config.console_passwords()));
-    let access = open_access(&config, &key, &env)?;
-    let (listener, lobby) = (SharedListener::new(listener), Lobby::default());
+    let console_password = Arc::new(Passwords::read(config.console_password_files()));
+    let access = init_access_control(&config, &key, &env)?;
+    let listener = SharedListener::new(listener);
+    let startup_service = StartupService::default();
     // Boxed because the wrapper below would otherwise hold several copies of this large future.
-    let start = Box::pin(Node::start(&config, &env, &store, &key, (&tls, &access), &lobby, process));
+    let start =
+        Box::pin(Node::start(&config, &env, &store, &key, (&tls, &access), &startup_service, process));
     let start = async {
         match &mut redis {
             Some(redis) => redis.listener.report_loading_during(start).await,
             None => start.await,
         }
     };
-    let routes = while_starting(Routes::new(lobby.service()), env.spawn.clone());
+    let routes = startup_routes(Routes::new(startup_service.service()), env.spawn.clone());
     tokio::pin!(shutdown);
     let node = tokio::select! {
         started = serve_while(&listener, tls.clone(), routes, &config.transport, &env, start) => started?,
@@ -203,7 +206,7 @@ pub async fn run_in(
         cluster = cluster_id, cluster_key = %key.fingerprint(), node = config.node.name, region = config.node.region,
         replica = %node.members.replica_id(), address = config.node.advertised(), "node is up"
     );
-    if config.node.advertises_any_address() {
+    if config.node.advertises_wildcard_address() {
         let advertise = config.node.advertised();
         tracing::warn!(
             advertise,
@@ -215,7 +218,7 @@ pub async fn run_in(
     let _ = process.metrics.set(node.api.metrics());
     let _ = process.token_endpoints.set(node.api.token_endpoints(token_clients.clone()));
     let _ = process.console.set(Console::new(ConsoleParts {
-        here: node.api.operations(),
+        here: node.api.console_routes(),
         own: node.members.replica_id(),
         membership: node.members.watch(),
         channels: node.channels.clone(),
@@ -225,14 +228,15 @@ pub async fn run_in(
         access: access.clone(),
         env: env.clone(),
     }));
-    let (engine, members, disk_failed) =
-        (node.engine.clone(), node.members.clone(), process.disk_failed.clone());
+    let engine = node.engine.clone();
+    let members = node.members.clone();
+    let disk_failed = process.disk_failed.clone();
     let watch_disk = async move {
         // Raft may notice a disk failure first. Report it to the engine, which would otherwise keep
         // acknowledging buffered writes until its own next disk access.
         tokio::select! {
-            () = engine.failed() => {}
-            failure = members.disk_failed() => engine.fail(&failure),
+            () = engine.wait_for_failure() => {}
+            failure = members.disk_failed() => engine.mark_failed(&failure),
         }
         disk_failed.cancel();
     };
@@ -245,26 +249,30 @@ pub async fn run_in(
         tls: tls.clone(),
         access: access.clone(),
         passwords,
-        requests: process.reload_requests.clone(),
+        reload_requests: process.reload_requests.clone(),
     };
-    let reload = node.endings.stopping.clone().run_until_cancelled_owned(reloader.run(loaded));
+    let reload = node.stream_shutdown.stopping.clone().run_until_cancelled_owned(reloader.run(file_hashes));
     env.spawn.spawn("run.reload", Box::pin(reload.map(drop)));
     let buffers = ClientBuffers::new(config.transport.client_buffer_bytes_max);
     if let Some(redis) = redis {
         redis.serve(&node, &config, &env, buffers.clone());
     }
-    let close = node.endings.closing.clone().cancelled_owned();
-    let (limits, admission) =
-        (&config.transport, Arc::new(Gate { members: node.members.watch(), access, buffers }));
-    let served = serve_members(Box::new(listener), tls, node.routes(), limits, &env, admission, close);
-    let ended = node.supervise(served, shutdown, Duration::from_millis(config.api.drain_timeout_ms)).await;
+    let close = node.stream_shutdown.closing.clone().cancelled_owned();
+    let limits = &config.transport;
+    let admission = Arc::new(GrpcAdmission { members: node.members.watch(), access, buffers });
+    let server = serve_with_admission(Box::new(listener), tls, node.routes(), limits, &env, admission, close);
+    let result = node.supervise(server, shutdown, Duration::from_millis(config.api.drain_timeout_ms)).await;
     node.close().await;
     tracing::info!(node = config.node.name, "node has stopped");
-    ended
+    result
 }
 
 /// Opens the audit log and loads the grants file, if they are configured.
-fn open_access(config: &Config, key: &ClusterKey, env: &Environment) -> Result<Arc<Access>, RunError> {
+fn init_access_control(
+    config: &Config,
+    key: &ClusterKey,
+    env: &Environment,
+) -> Result<Arc<Access>, RunError> {
     let has_audit = !config.audit.file.as_os_str().is_empty();
     let audit = has_audit.then(|| Audit::open(&config.audit, key.audit_key(), &config.node.name, env));
     let audit = audit.transpose().map_err(RunError::Audit)?;
@@ -282,12 +290,12 @@ fn open_access(config: &Config, key: &ClusterKey, env: &Environment) -> Result<A
 }
 
 /// The bound Redis port and the passwords of its users.
-struct RedisDoor {
+struct RedisPort {
     listener: RedisListener,
     passwords: Arc<Passwords>,
 }
 
-impl RedisDoor {
+impl RedisPort {
     /// Binds the Redis port and reads its passwords. Returns `None` if the port is disabled.
     ///
     /// This runs before the node starts, so that a wrong setting is reported immediately.
@@ -301,8 +309,8 @@ impl RedisDoor {
                 RunError::Redis(format!("cannot listen on {listen} (redis.listen): {error}"))
             })?;
         let listener = RedisListener::new(listener, &config.redis, tls, env);
-        let passwords = Arc::new(Passwords::read(config.redis_passwords()));
-        match passwords.problem() {
+        let passwords = Arc::new(Passwords::read(config.redis_password_files()));
+        match passwords.load_error() {
             Some(problem) => Err(RunError::Redis(problem)),
             None => Ok(Some(Self { listener, passwords })),
         }
@@ -310,14 +318,14 @@ impl RedisDoor {
 
     fn serve(self, node: &Node, config: &Config, env: &Environment, buffers: Arc<ClientBuffers>) {
         let parts = RedisParts {
-            keys: node.api.service().keys().clone(),
+            key_service: node.api.service().keys().clone(),
             env: env.clone(),
             config: &config.redis,
             passwords: self.passwords,
             buffers,
         };
-        let served = RedisServer::new(parts).serve(self.listener, node.endings.stopping.clone());
-        env.spawn.spawn("redis.accept", Box::pin(served));
+        let server = RedisServer::new(parts).serve(self.listener, node.stream_shutdown.stopping.clone());
+        env.spawn.spawn("redis.accept", Box::pin(server));
     }
 }
 
@@ -325,11 +333,11 @@ impl RedisDoor {
 struct Node {
     channels: Arc<dyn PeerChannels>,
     engine: Arc<Engine>,
-    members: Members,
+    members: MembershipHandle,
     replication: Arc<Replication>,
     api: Api,
     readiness: Arc<Readiness>,
-    endings: Endings,
+    stream_shutdown: StreamShutdown,
 }
 
 impl Node {
@@ -339,19 +347,19 @@ impl Node {
         store: &Arc<dyn Store>,
         key: &ClusterKey,
         (tls, access): (&NodeTls, &Arc<Access>),
-        lobby: &Lobby,
+        startup_service: &StartupService,
         process: &Process,
     ) -> Result<Self, RunError> {
         let routes = config.node.routes.clone();
         let channels: Arc<dyn PeerChannels> =
             Arc::new(TlsChannels::new(env.clone(), tls.clone(), config.transport.clone(), routes));
-        let members = Members::start(
+        let members = MembershipHandle::start(
             local_node(config, key),
             config.membership.clone(),
             store.clone(),
             env.clone(),
             channels.clone(),
-            lobby,
+            startup_service,
         )
         .await?;
         let membership = members.watch();
@@ -371,16 +379,17 @@ impl Node {
             config.replication.clone(),
             env.clone(),
         );
-        let (readiness, endings) = (Arc::new(Readiness::default()), Endings::default());
-        follow_readiness(
+        let readiness = Arc::new(Readiness::default());
+        let stream_shutdown = StreamShutdown::default();
+        spawn_readiness_task(
             members.replica_id(),
             membership.clone(),
-            (engine.clock_verdicts(), replication.company()),
+            (engine.clock_verdicts(), replication.watch_region_connectivity()),
             &readiness,
-            &endings.stopping,
+            &stream_shutdown.stopping,
             env,
         );
-        follow_serving(&readiness, engine.clone(), replication.clone(), &endings.stopping, env);
+        spawn_serving_task(&readiness, engine.clone(), replication.clone(), &stream_shutdown.stopping, env);
         let id_keys = config.keys.id_keys()?;
         let api = Api::new(ApiParts {
             engine: engine.clone(),
@@ -393,10 +402,10 @@ impl Node {
             counters: Arc::new(Counters::default()),
             readiness: readiness.clone(),
             serving: process.serving.clone(),
-            endings: endings.clone(),
+            endings: stream_shutdown.clone(),
             key_secret: key.session_secret(),
             tls: tls.clone(),
-            tokens: Arc::new(Tokens::new(
+            tokens: Arc::new(TokenIssuer::new(
                 id_keys.token_secrets(),
                 &config.node.cluster_id,
                 config.api.token_algorithm,
@@ -407,62 +416,62 @@ impl Node {
             access: access.clone(),
             id_keys,
         });
-        Ok(Self { channels, engine, members, replication, api, readiness, endings })
+        Ok(Self { channels, engine, members, replication, api, readiness, stream_shutdown })
     }
 
     fn routes(&self) -> Routes {
         self.api
             .routes()
             .add_service(self.members.service())
-            .add_service(self.replication.service(self.api.forwarded()))
+            .add_service(self.replication.service(self.api.forward_handler()))
     }
 
     /// Drives `server` until `shutdown` completes or a fatal error occurs, and then shuts down gracefully.
     async fn supervise(
         &self,
-        served: impl Future<Output = Result<(), TransportError>>,
+        server: impl Future<Output = Result<(), TransportError>>,
         shutdown: impl Future<Output = ()>,
-        drain: Duration,
+        drain_timeout: Duration,
     ) -> Result<(), RunError> {
-        let served = served.fuse();
-        tokio::pin!(served);
-        let verdict = tokio::select! {
-            ended = &mut served => return Ok(ended?),
-            verdict = self.members.stopped() => Err(RunError::Membership(verdict)),
-            error = old_snapshot::watch(&self.engine, &self.members) => Err(error),
+        let server = server.fuse();
+        tokio::pin!(server);
+        let outcome = tokio::select! {
+            server_result = &mut server => return Ok(server_result?),
+            outcome = self.members.stopped() => Err(RunError::Membership(outcome)),
+            error = old_snapshot::watch_for_rollback(&self.engine, &self.members) => Err(error),
             () = shutdown => Ok(()),
         };
         self.readiness.set(false);
         self.replication.set_serving(false);
-        self.endings.stopping.cancel();
+        self.stream_shutdown.stopping.cancel();
         tokio::select! {
             // Keep the server running during the drain, so that new requests are rejected with an error and
             // can be retried on another node.
-            _ = &mut served => {}
-            drained = tokio::time::timeout(drain, self.drain()) => if drained.is_err() {
+            _ = &mut server => {}
+            drained = tokio::time::timeout(drain_timeout, self.drain()) => if drained.is_err() {
                 tracing::warn!("requests were still in flight when the node stopped");
             }
         }
         // Replication links keep their connections open, so shut replication down even if the drain timed
         // out.
         self.replication.shutdown().await;
-        self.endings.closing.cancel();
+        self.stream_shutdown.closing.cancel();
         // Any connection that is still open is idle, or belongs to a client that does not disconnect.
-        if !served.is_terminated() {
-            let _ = tokio::time::timeout(CLOSE_TIMEOUT, served).await;
+        if !server.is_terminated() {
+            let _ = tokio::time::timeout(CLOSE_TIMEOUT, server).await;
         }
-        verdict
+        outcome
     }
 
     /// Waits for in-flight requests to finish and for peers to receive this node's writes, so that the
     /// shutdown loses neither.
     async fn drain(&self) {
-        self.api.idle().await;
-        self.replication.handed_over().await;
+        self.api.wait_until_idle().await;
+        self.replication.flush_to_peers().await;
         // Once replication has stopped, peers no longer forward requests to this node, so their forwarding
         // streams end too.
         self.replication.shutdown().await;
-        self.api.streams_ended().await;
+        self.api.wait_for_streams_to_close().await;
     }
 
     async fn close(&self) {
@@ -480,10 +489,22 @@ fn local_node(config: &Config, key: &ClusterKey) -> LocalNode {
         advertise: node.advertised().to_owned(),
         weight: node.weight,
         zone: node.zone.clone(),
-        bootstrap: node.founds(),
+        bootstrap: node.is_bootstrap_node(),
         bootstrap_wait: node.bootstrap_wait(),
         seeds: node.seeds.clone(),
         key_fingerprint: Some(key.fingerprint()),
         key_file: config.keys.cluster_key_file.display().to_string(),
     }
+}
+
+#[deprecated(note = "renamed to `run_in_process`")]
+#[doc(hidden)]
+pub async fn run_in(
+    process: &Process,
+    config: Config,
+    env: Environment,
+    store: Arc<dyn Store>,
+    shutdown: impl Future<Output = ()>,
+) -> Result<(), RunError> {
+    run_in_process(process, config, env, store, shutdown).await
 }

@@ -11,35 +11,36 @@ use tokio::sync::watch;
 
 /// Notifies systemd when the node first becomes ready, and sends watchdog pings if the watchdog is enabled.
 /// Never returns.
-pub(crate) async fn tell_systemd(mut readiness: watch::Receiver<bool>) {
-    let is_alive = async {
+pub(crate) async fn run_systemd_notifier(mut readiness: watch::Receiver<bool>) {
+    let ping_watchdog = async {
         if let Some(timeout) = watchdog_timeout() {
             loop {
-                notify("WATCHDOG=1\n");
+                notify_systemd("WATCHDOG=1\n");
                 tokio::time::sleep(timeout / 3).await;
             }
         }
     };
-    let is_ready = async {
+    let notify_ready = async {
         if readiness.wait_for(|ready| *ready).await.is_ok() {
-            notify("READY=1\n");
+            notify_systemd("READY=1\n");
         }
     };
-    tokio::join!(is_alive, is_ready);
+    tokio::join!(ping_watchdog, notify_ready);
     std::future::pending().await
 }
 
 /// Returns the systemd watchdog timeout, if the watchdog is enabled for this process. See
 /// `sd_watchdog_enabled(3)`.
 fn watchdog_timeout() -> Option<Duration> {
-    let is_ours = std::env::var("WATCHDOG_PID").ok().is_none_or(|pid| pid == std::process::id().to_string());
+    let is_for_this_process =
+        std::env::var("WATCHDOG_PID").ok().is_none_or(|pid| pid == std::process::id().to_string());
     let microseconds = std::env::var("WATCHDOG_USEC").ok()?.parse().ok()?;
-    (is_ours && microseconds > 0).then(|| Duration::from_micros(microseconds))
+    (is_for_this_process && microseconds > 0).then(|| Duration::from_micros(microseconds))
 }
 
 /// Sends `state` to systemd, like `sd_notify(3)`. The `sd-notify` crate is not used because it does not
 /// support abstract sockets.
-fn notify(state: &str) {
+fn notify_systemd(state: &str) {
     let Some(socket) = std::env::var_os("NOTIFY_SOCKET") else { return };
     let send = || UnixDatagram::unbound()?.send_to_addr(state.as_bytes(), &socket_address(&socket)?);
     if let Err(error) = send() {
@@ -58,12 +59,12 @@ fn socket_address(socket: &OsStr) -> io::Result<SocketAddr> {
 
 /// Waits until standard input is closed. This detects that the parent process holding the pipe has exited,
 /// even if it was killed.
-pub(crate) async fn parent_ends() {
-    let (sender, ended) = oneshot::channel();
+pub(crate) async fn wait_for_stdin_close() {
+    let (sender, closed) = oneshot::channel();
     // Use a detached thread, so that the blocking read does not delay the process's exit.
     std::thread::spawn(move || {
         let read = io::copy(&mut io::stdin(), &mut io::sink());
         drop(sender.send(read));
     });
-    drop(ended.await);
+    drop(closed.await);
 }

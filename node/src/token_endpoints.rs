@@ -16,12 +16,12 @@ use base64::engine::general_purpose::STANDARD;
 use percent_encoding::percent_decode_str;
 use serde::Deserialize;
 use serde_json::json;
-use sojourn_grpc::{Credentials, TokenEndpoints, Unanswered};
+use sojourn_grpc::{Credentials, TokenEndpointError, TokenEndpoints};
 
 /// The form body of an introspection or revocation request. Other fields, such as `token_type_hint`, are
 /// ignored.
 #[derive(Deserialize)]
-struct Asked {
+struct TokenForm {
     token: String,
     /// The namespace to look in when `token` is a session ID, which does not identify its namespace.
     namespace: Option<String>,
@@ -31,9 +31,9 @@ struct Asked {
     client_secret: Option<String>,
 }
 
-impl Asked {
+impl TokenForm {
     fn credentials(&self, headers: &HeaderMap) -> Vec<Credentials> {
-        match (basic(headers), self.client_id.clone().zip(self.client_secret.clone())) {
+        match (parse_basic_auth(headers), self.client_id.clone().zip(self.client_secret.clone())) {
             (None, Some((client, password))) => vec![Credentials { client, password }],
             (basic, _) => basic.unwrap_or_default(),
         }
@@ -41,75 +41,75 @@ impl Asked {
 }
 
 /// The token endpoints, which are set once the node has started.
-pub(crate) type Shared = Arc<OnceLock<TokenEndpoints>>;
-type Given = Result<Form<Asked>, FormRejection>;
+pub(crate) type SharedTokenEndpoints = Arc<OnceLock<TokenEndpoints>>;
+type TokenFormResult = Result<Form<TokenForm>, FormRejection>;
 
-pub(crate) fn routes(endpoints: Shared) -> Router {
+pub(crate) fn routes(endpoints: SharedTokenEndpoints) -> Router {
     Router::new().route("/introspect", post(introspect)).route("/revoke", post(revoke)).with_state(endpoints)
 }
 
 async fn introspect(
-    State(endpoints): State<Shared>,
+    State(endpoints): State<SharedTokenEndpoints>,
     ConnectInfo(from): ConnectInfo<SocketAddr>,
     headers: HeaderMap,
-    given: Given,
+    form_result: TokenFormResult,
 ) -> Response {
-    let Some(endpoints) = endpoints.get() else { return starting() };
-    let Ok(Form(asked)) = given else { return refused("invalid_request") };
+    let Some(endpoints) = endpoints.get() else { return node_starting_response() };
+    let Ok(Form(form)) = form_result else { return oauth_error_response("invalid_request") };
     let introspected = async {
-        let caller = endpoints.log_in(from, &asked.credentials(&headers)).await?;
-        endpoints.introspect(&caller, &asked.token).await
+        let caller = endpoints.authenticate(from, &form.credentials(&headers)).await?;
+        endpoints.introspect(&caller, &form.token).await
     };
     match introspected.await {
-        Ok(answer) => ([(CACHE_CONTROL, "no-store")], Json(answer)).into_response(),
-        Err(why) => unanswered(&why),
+        Ok(claims) => ([(CACHE_CONTROL, "no-store")], Json(claims)).into_response(),
+        Err(error) => error_response(&error),
     }
 }
 
 async fn revoke(
-    State(endpoints): State<Shared>,
+    State(endpoints): State<SharedTokenEndpoints>,
     ConnectInfo(from): ConnectInfo<SocketAddr>,
     headers: HeaderMap,
-    given: Given,
+    form_result: TokenFormResult,
 ) -> Response {
-    let Some(endpoints) = endpoints.get() else { return starting() };
-    let Ok(Form(asked)) = given else { return refused("invalid_request") };
+    let Some(endpoints) = endpoints.get() else { return node_starting_response() };
+    let Ok(Form(form)) = form_result else { return oauth_error_response("invalid_request") };
     let revoked = async {
-        let caller = endpoints.log_in(from, &asked.credentials(&headers)).await?;
-        endpoints.revoke(&caller, &asked.token, asked.namespace.as_deref()).await
+        let caller = endpoints.authenticate(from, &form.credentials(&headers)).await?;
+        endpoints.revoke(&caller, &form.token, form.namespace.as_deref()).await
     };
-    revoked.await.map_or_else(|why| unanswered(&why), |()| StatusCode::OK.into_response())
+    revoked.await.map_or_else(|error| error_response(&error), |()| StatusCode::OK.into_response())
 }
 
 /// Authenticates and authorizes a request for `/metrics`. Returns the error response, or `None` if the client
 /// may read the metrics.
-pub(crate) async fn refusal_of_metrics(
-    endpoints: &Shared,
+pub(crate) async fn reject_unauthorized_scrape(
+    endpoints: &SharedTokenEndpoints,
     from: SocketAddr,
     headers: &HeaderMap,
 ) -> Option<Response> {
-    let Some(endpoints) = endpoints.get() else { return Some(starting()) };
-    let caller = endpoints.log_in(from, &basic(headers).unwrap_or_default()).await;
-    Some(match caller.and_then(|caller| endpoints.admit_to_metrics(&caller)).err()? {
-        Unanswered::NotGranted => {
+    let Some(endpoints) = endpoints.get() else { return Some(node_starting_response()) };
+    let caller = endpoints.authenticate(from, &parse_basic_auth(headers).unwrap_or_default()).await;
+    Some(match caller.and_then(|caller| endpoints.authorize_metrics(&caller)).err()? {
+        TokenEndpointError::NotGranted => {
             (StatusCode::FORBIDDEN, "reading metrics requires the operate role\n").into_response()
         }
-        why => unanswered(&why),
+        error => error_response(&error),
     })
 }
 
-fn starting() -> Response {
+fn node_starting_response() -> Response {
     (StatusCode::SERVICE_UNAVAILABLE, "the node is starting\n").into_response()
 }
 
 /// Builds a 400 response with a standard OAuth error code (RFC 6749, section 5.2).
-fn refused(error: &str) -> Response {
+fn oauth_error_response(error: &str) -> Response {
     (StatusCode::BAD_REQUEST, Json(json!({ "error": error }))).into_response()
 }
 
-fn unanswered(why: &Unanswered) -> Response {
-    match why {
-        Unanswered::Stranger => {
+fn error_response(endpoint_error: &TokenEndpointError) -> Response {
+    match endpoint_error {
+        TokenEndpointError::Stranger => {
             let challenge = [(WWW_AUTHENTICATE, "Basic realm=\"sojourn\"")];
             (
                 StatusCode::UNAUTHORIZED,
@@ -118,16 +118,16 @@ fn unanswered(why: &Unanswered) -> Response {
             )
                 .into_response()
         }
-        Unanswered::NotGranted => refused("unauthorized_client"),
-        Unanswered::Invalid => refused("invalid_request"),
-        Unanswered::NamespaceNeeded => {
+        TokenEndpointError::NotGranted => oauth_error_response("unauthorized_client"),
+        TokenEndpointError::Invalid => oauth_error_response("invalid_request"),
+        TokenEndpointError::NamespaceNeeded => {
             let description = "the session was not found, but this node cannot list all of the client's \
                 namespaces; send the namespace parameter, or list the namespaces by name in the client's \
                 grant";
             let error = json!({ "error": "unsupported_token_type", "error_description": description });
             (StatusCode::BAD_REQUEST, Json(error)).into_response()
         }
-        Unanswered::Failed(failure) => {
+        TokenEndpointError::Failed(failure) => {
             let wait_s = failure.reason().retry_after_ms().div_ceil(1_000).max(1).to_string();
             let text = format!("{}\n", failure.reason().as_str());
             (StatusCode::SERVICE_UNAVAILABLE, [(RETRY_AFTER, wait_s)], text).into_response()
@@ -139,9 +139,9 @@ fn unanswered(why: &Unanswered) -> Response {
 ///
 /// OAuth libraries form-encode the name and password (RFC 6749, section 2.3.1), but curl and Prometheus do
 /// not.
-fn basic(headers: &HeaderMap) -> Option<Vec<Credentials>> {
-    let given = headers.get(AUTHORIZATION)?.to_str().ok()?;
-    let (scheme, encoded) = given.split_once(' ')?;
+fn parse_basic_auth(headers: &HeaderMap) -> Option<Vec<Credentials>> {
+    let header = headers.get(AUTHORIZATION)?.to_str().ok()?;
+    let (scheme, encoded) = header.split_once(' ')?;
     let decoded = STANDARD.decode(encoded.trim()).ok().filter(|_| scheme.eq_ignore_ascii_case("basic"))?;
     let (name, password) = std::str::from_utf8(&decoded).ok()?.split_once(':')?;
     let form_decode =
@@ -157,10 +157,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_asks_is_read_as_http_has_it() {
-        let read = |given: &str| {
-            let headers = HeaderMap::from_iter([(AUTHORIZATION, given.parse().unwrap())]);
-            basic(&headers).map(|readings| format!("{} {}", readings[0].client, readings[0].password))
+    fn parses_basic_auth_header() {
+        let read = |header: &str| {
+            let headers = HeaderMap::from_iter([(AUTHORIZATION, header.parse().unwrap())]);
+            parse_basic_auth(&headers)
+                .map(|candidates| format!("{} {}", candidates[0].client, candidates[0].password))
         };
         assert_eq!(read("Basic Z2F0ZXdheTphOmI=").as_deref(), Some("gateway a:b"));
         assert_eq!(read("basic  Z2F0ZXdheTo=").as_deref(), Some("gateway "));

@@ -8,32 +8,32 @@ compile_error!(
     "the simulator needs `--cfg tokio_unstable` (see .cargo/config.toml; a RUSTFLAGS variable overrides it)"
 );
 
-mod clients;
 mod core_level;
 pub mod coverage;
 pub mod drill;
 mod env;
-mod failing;
+mod failure;
 mod full_level;
-mod ids;
+#[cfg(feature = "planted-bugs")]
+pub mod injected_bugs;
 mod interpose;
 mod invariants;
-mod names;
+mod known_ids;
+mod name_lookup;
 mod oracle;
-pub mod places;
 pub mod plan;
-#[cfg(feature = "planted-bugs")]
-pub mod plants;
+pub mod plan_validation;
 pub mod prose;
 pub mod record;
 pub mod report;
+mod retry_policy;
 mod run;
 pub mod scenarios;
 pub mod shrink;
 
-pub use failing::Failing;
-pub use names::Unknown;
-pub use plan::INEXPRESSIBLE;
+pub use failure::RunFailure;
+pub use name_lookup::UnknownName;
+pub use plan::UNSUPPORTED_AT_FULL_LEVEL;
 #[cfg(feature = "planted-bugs")]
-pub use run::run_planted;
-pub use run::{RunError, SIMULATION_THREAD, panic_message, played_here, run};
+pub use run::run_with_injected_bug;
+pub use run::{RunError, SIMULATION_THREAD, current_run_description, panic_message, run};

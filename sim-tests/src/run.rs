@@ -4,7 +4,7 @@ use std::any::Any;
 use std::cell::RefCell;
 
 use crate::plan::{Level, Plan};
-use crate::record::{Outcome, Recorder};
+use crate::record::{Recorder, RunOutcome};
 use crate::{core_level, full_level};
 
 /// The error for a run that could not finish, because the simulation failed or the simulated code panicked.
@@ -22,7 +22,7 @@ thread_local! {
 
 /// Returns a description of the plan that this thread is running, or `None` outside a simulation thread.
 #[must_use]
-pub fn played_here() -> Option<String> {
+pub fn current_run_description() -> Option<String> {
     PLAYED.with_borrow(Clone::clone)
 }
 
@@ -31,8 +31,8 @@ pub fn played_here() -> Option<String> {
 ///
 /// # Errors
 /// Returns [`RunError`] if the simulation failed or the simulated code panicked.
-pub fn run(plan: &Plan, keep: bool) -> Result<Outcome, RunError> {
-    in_its_thread(plan, keep, || {})
+pub fn run(plan: &Plan, keep_timeline: bool) -> Result<RunOutcome, RunError> {
+    run_on_new_thread(plan, keep_timeline, || {})
 }
 
 /// Runs a plan with an injected bug enabled. The bug affects only this run's thread.
@@ -40,28 +40,28 @@ pub fn run(plan: &Plan, keep: bool) -> Result<Outcome, RunError> {
 /// # Errors
 /// Returns [`RunError`] if the simulation failed or the simulated code panicked.
 #[cfg(feature = "planted-bugs")]
-pub fn run_planted(
+pub fn run_with_injected_bug(
     plan: &Plan,
-    plant: sojourn_node::injected_bugs::InjectedBug,
-) -> Result<Outcome, RunError> {
-    in_its_thread(plan, false, move || sojourn_node::injected_bugs::activate(Some(plant)))
+    bug: sojourn_node::injected_bugs::InjectedBug,
+) -> Result<RunOutcome, RunError> {
+    run_on_new_thread(plan, false, move || sojourn_node::injected_bugs::activate(Some(bug)))
 }
 
-fn name_of(plan: &Plan) -> String {
+fn describe_run(plan: &Plan) -> String {
     let Plan { seed, level, scenario, .. } = plan;
     let scenario = scenario.as_ref().map(|name| format!(" of scenario {name}")).unwrap_or_default();
     format!("seed {seed}{scenario} at the {} level", level.name())
 }
 
-fn in_its_thread(
+fn run_on_new_thread(
     plan: &Plan,
-    keep: bool,
+    keep_timeline: bool,
     prepare: impl FnOnce() + Send + 'static,
-) -> Result<Outcome, RunError> {
-    let recorder = Recorder::new(plan, keep);
+) -> Result<RunOutcome, RunError> {
+    let recorder = Recorder::new(plan, keep_timeline);
     let plan = plan.clone();
     let run = move || {
-        PLAYED.replace(Some(name_of(&plan)));
+        PLAYED.replace(Some(describe_run(&plan)));
         prepare();
         match plan.level {
             Level::Core => core_level::run(&plan, recorder),
@@ -78,6 +78,6 @@ fn in_its_thread(
 /// Returns the message in a panic payload, or `no message` if the payload is not a string.
 #[must_use]
 pub fn panic_message(payload: &(dyn Any + Send)) -> &str {
-    let said = payload.downcast_ref::<String>().map(String::as_str);
-    said.or_else(|| payload.downcast_ref::<&str>().copied()).unwrap_or("no message")
+    let message = payload.downcast_ref::<String>().map(String::as_str);
+    message.or_else(|| payload.downcast_ref::<&str>().copied()).unwrap_or("no message")
 }

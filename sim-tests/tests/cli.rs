@@ -5,139 +5,143 @@
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
-use sojourn_sim::plan::{Level, PLAN_VERSION, Plan, draw};
+use sojourn_sim::plan::{Level, PLAN_VERSION, Plan, generate_plan};
 
-fn sojourn_sim(args: &[&str]) -> Output {
+fn run_simulator(args: &[&str]) -> Output {
     Command::new(env!("CARGO_BIN_EXE_sojourn-sim")).args(args).output().unwrap()
 }
 
 /// Runs the simulator, asserts that it exits with a usage error, and returns its standard error.
-fn refusal(args: &[&str]) -> String {
-    let output = sojourn_sim(args);
-    let said = String::from_utf8(output.stderr).unwrap();
-    assert_eq!(output.status.code(), Some(2), "{args:?}: {said}");
+fn expect_usage_error(args: &[&str]) -> String {
+    let output = run_simulator(args);
+    let stderr_text = String::from_utf8(output.stderr).unwrap();
+    assert_eq!(output.status.code(), Some(2), "{args:?}: {stderr_text}");
     assert!(output.stdout.is_empty(), "{args:?} printed a result");
-    said
+    stderr_text
 }
 
-fn file(folder: &Path, name: &str, text: &str) -> PathBuf {
-    let path = folder.join(name);
+fn write_file(directory: &Path, name: &str, text: &str) -> PathBuf {
+    let path = directory.join(name);
     std::fs::write(&path, text).unwrap();
     path
 }
 
 #[test]
-fn an_unknown_scenario_lists_near_names() {
+fn unknown_scenario_error_suggests_similar_names() {
     for command in [&["run", "--scenario", "region-cutt"][..], &["replay", "1", "--scenario", "region-cutt"]]
     {
-        let said = refusal(command);
+        let message = expect_usage_error(command);
         assert!(
-            said.contains("unknown scenario \"region-cutt\"") && said.contains("did you mean region-cut"),
-            "{said}"
+            message.contains("unknown scenario \"region-cutt\"")
+                && message.contains("did you mean region-cut"),
+            "{message}"
         );
     }
-    let said = refusal(&["run", "--scenario", "xyz"]);
-    assert!(said.contains("expected one of: region-cut, bridge-partition"), "{said}");
+    let message = expect_usage_error(&["run", "--scenario", "xyz"]);
+    assert!(message.contains("expected one of: region-cut, bridge-partition"), "{message}");
 }
 
 #[test]
-fn a_seed_of_another_version_is_refused() {
+fn rejects_seed_from_other_plan_version() {
     let other = (PLAN_VERSION + 1).to_string();
     for command in ["replay", "shrink", "report"] {
-        let said = refusal(&[command, "7", "--plan-version", &other]);
-        let (theirs, ours) = (format!("plan version {other}"), format!("plan version {PLAN_VERSION}"));
-        assert!(said.contains(&theirs) && said.contains(&ours), "{said}");
+        let message = expect_usage_error(&[command, "7", "--plan-version", &other]);
+        let requested = format!("plan version {other}");
+        let supported = format!("plan version {PLAN_VERSION}");
+        assert!(message.contains(&requested) && message.contains(&supported), "{message}");
     }
 }
 
 #[test]
-fn a_stored_plan_is_checked() {
-    let folder = tempfile::tempdir().unwrap();
-    let refused = |text: &str| {
-        let path = file(folder.path(), "plan.json", text);
-        refusal(&["replay", "--plan", path.to_str().unwrap()])
+fn rejects_invalid_plan_files() {
+    let directory = tempfile::tempdir().unwrap();
+    let error_for = |text: &str| {
+        let path = write_file(directory.path(), "plan.json", text);
+        expect_usage_error(&["replay", "--plan", path.to_str().unwrap()])
     };
-    assert!(refused("{").contains("is not a valid plan"));
-    let mut plan = draw(1, Level::Core);
+    assert!(error_for("{").contains("is not a valid plan"));
+    let mut plan = generate_plan(1, Level::Core);
     plan.version += 1;
-    let said = refused(&serde_json::to_string(&plan).unwrap());
-    assert!(said.contains(&format!("plan version {}", PLAN_VERSION + 1)), "{said}");
+    let message = error_for(&serde_json::to_string(&plan).unwrap());
+    assert!(message.contains(&format!("plan version {}", PLAN_VERSION + 1)), "{message}");
     plan.version = PLAN_VERSION;
     plan.operations[0].client = plan.shape.clients;
-    let said = refused(&serde_json::to_string(&plan).unwrap());
-    assert!(said.contains("operation 0"), "{said}");
-    let said = refusal(&["replay", "--plan", "no-such-file.json"]);
-    assert!(said.contains("cannot read no-such-file.json"), "{said}");
+    let message = error_for(&serde_json::to_string(&plan).unwrap());
+    assert!(message.contains("operation 0"), "{message}");
+    let message = expect_usage_error(&["replay", "--plan", "no-such-file.json"]);
+    assert!(message.contains("cannot read no-such-file.json"), "{message}");
 }
 
 #[test]
-fn a_report_of_a_run_that_broke_is_written_and_fails() {
-    let folder = tempfile::tempdir().unwrap();
-    let page = folder.path().join("page.html");
+fn report_of_failing_run_is_written_and_exits_with_1() {
+    let directory = tempfile::tempdir().unwrap();
+    let page = directory.path().join("page.html");
     let exit_code = |plan: &Plan| {
-        let plan = file(folder.path(), "plan.json", &serde_json::to_string(plan).unwrap());
-        let (plan, page) = (plan.to_str().unwrap(), page.to_str().unwrap());
-        sojourn_sim(&["report", "--plan", plan, "-o", page]).status.code()
+        let plan = write_file(directory.path(), "plan.json", &serde_json::to_string(plan).unwrap());
+        let plan = plan.to_str().unwrap();
+        let page = page.to_str().unwrap();
+        run_simulator(&["report", "--plan", plan, "-o", page]).status.code()
     };
-    assert_eq!(exit_code(&draw(24, Level::Core)), Some(0));
+    assert_eq!(exit_code(&generate_plan(24, Level::Core)), Some(0));
     // Most plans cannot converge instantly, so a limit of 0 ms violates I17.
-    let breaks = |seed| exit_code(&Plan { converge_ms_max: 0, ..draw(seed, Level::Core) }) == Some(1);
-    assert!((24..48).any(breaks));
+    let fails = |seed| exit_code(&Plan { converge_ms_max: 0, ..generate_plan(seed, Level::Core) }) == Some(1);
+    assert!((24..48).any(fails));
     assert!(std::fs::read_to_string(&page).unwrap().contains("I17 violated"));
 }
 
 #[test]
-fn an_unknown_level_lists_the_levels() {
-    let said = refusal(&["run", "--level", "half"]);
-    assert!(said.contains("half") && said.contains("core") && said.contains("full"), "{said}");
+fn unknown_level_error_lists_valid_levels() {
+    let message = expect_usage_error(&["run", "--level", "half"]);
+    assert!(message.contains("half") && message.contains("core") && message.contains("full"), "{message}");
 }
 
 #[test]
-fn zero_seeds_are_refused() {
-    assert!(refusal(&["run", "--seeds", "0"]).contains("--seeds"));
-    assert!(refusal(&["drill", "x.toml", "--seeds", "0"]).contains("--seeds"));
+fn rejects_zero_seeds() {
+    assert!(expect_usage_error(&["run", "--seeds", "0"]).contains("--seeds"));
+    assert!(expect_usage_error(&["drill", "x.toml", "--seeds", "0"]).contains("--seeds"));
 }
 
 #[test]
-fn a_broken_drill_is_refused_with_its_line() {
-    let folder = tempfile::tempdir().unwrap();
-    let refused = |text: &str| {
-        let path = file(folder.path(), "drill.toml", text);
-        refusal(&["drill", path.to_str().unwrap()])
+fn rejects_invalid_drill_with_line_number() {
+    let directory = tempfile::tempdir().unwrap();
+    let error_for = |text: &str| {
+        let path = write_file(directory.path(), "drill.toml", text);
+        expect_usage_error(&["drill", path.to_str().unwrap()])
     };
-    let said = refused("[[region]]\nname = \"eu\"\nnodes = ");
-    assert!(said.contains("drill.toml: line 3"), "{said}");
+    let message = error_for("[[region]]\nname = \"eu\"\nnodes = ");
+    assert!(message.contains("drill.toml: line 3"), "{message}");
     let region = "[[region]]\nname = \"eu\"\nnodes = 2\n";
-    let said = refused(&format!("{region}[[fault]]\nat = \"5s\"\nkind = \"fire\"\nnode = \"eu-1\"\n"));
+    let message = error_for(&format!("{region}[[fault]]\nat = \"5s\"\nkind = \"fire\"\nnode = \"eu-1\"\n"));
     assert!(
-        said.contains("line 6") && said.contains("power_loss") && said.contains("rolling_restart"),
-        "{said}"
+        message.contains("line 6") && message.contains("power_loss") && message.contains("rolling_restart"),
+        "{message}"
     );
-    let said = refused(&format!("{region}[[fault]]\nat = \"5s\"\nkind = \"region_cut\"\nregion = \"us\"\n"));
-    assert!(said.contains("line 7") && said.contains("one of: eu"), "{said}");
-    assert!(refusal(&["drill", "no-such.toml"]).contains("cannot read no-such.toml"));
+    let message =
+        error_for(&format!("{region}[[fault]]\nat = \"5s\"\nkind = \"region_cut\"\nregion = \"us\"\n"));
+    assert!(message.contains("line 7") && message.contains("one of: eu"), "{message}");
+    assert!(expect_usage_error(&["drill", "no-such.toml"]).contains("cannot read no-such.toml"));
 }
 
 #[test]
 fn scenarios_are_listed() {
-    let output = sojourn_sim(&["scenarios"]);
-    let said = String::from_utf8(output.stdout).unwrap();
+    let output = run_simulator(&["scenarios"]);
+    let listing = String::from_utf8(output.stdout).unwrap();
     for scenario in sojourn_sim::scenarios::all() {
-        assert!(said.contains(scenario.name) && said.contains(scenario.sentence), "{said}");
+        assert!(listing.contains(scenario.name) && listing.contains(scenario.description), "{listing}");
     }
 }
 
 #[cfg(not(feature = "planted-bugs"))]
 #[test]
-fn a_build_without_planted_bugs_says_how_to_build_one() {
-    let said = refusal(&["plants"]);
-    assert!(said.contains("--features planted-bugs"), "{said}");
+fn build_without_injected_bugs_prints_build_instructions() {
+    let message = refusal(&["plants"]);
+    assert!(message.contains("--features planted-bugs"), "{message}");
 }
 
 #[test]
-fn a_replay_says_what_is_planned() {
-    let output = sojourn_sim(&["replay", "3", "--scenario", "disk-full"]);
-    let said = String::from_utf8(output.stdout).unwrap();
-    assert!(said.contains("Seed 3, core level, scenario disk-full"), "{said}");
-    assert!(said.contains("the disk of eu-") && said.contains("trace hash"), "{said}");
+fn replay_prints_plan_and_trace_hash() {
+    let output = run_simulator(&["replay", "3", "--scenario", "disk-full"]);
+    let printed = String::from_utf8(output.stdout).unwrap();
+    assert!(printed.contains("Seed 3, core level, scenario disk-full"), "{printed}");
+    assert!(printed.contains("the disk of eu-") && printed.contains("trace hash"), "{printed}");
 }

@@ -6,11 +6,11 @@
 use std::collections::BTreeSet;
 use std::process::Command;
 
-use sojourn_sim::plan::{Level, draw};
+use sojourn_sim::plan::{Level, generate_plan};
 
 const SEEDS: [u64; 3] = [1, 2, 3];
 
-fn trace_hash(seed: u64, level: &str) -> String {
+fn trace_hash_in_new_process(seed: u64, level: &str) -> String {
     let mut command = Command::new(env!("CARGO_BIN_EXE_sojourn-sim"));
     // The size of the environment shifts the stack, and with it any address that might leak into the trace.
     command.env("SHIFT", "x".repeat(seed as usize * 100 + 1));
@@ -19,10 +19,10 @@ fn trace_hash(seed: u64, level: &str) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
-fn check(level: &str) {
-    let hashes: Vec<String> = SEEDS.iter().map(|seed| trace_hash(*seed, level)).collect();
+fn assert_deterministic(level: &str) {
+    let hashes: Vec<String> = SEEDS.iter().map(|seed| trace_hash_in_new_process(*seed, level)).collect();
     for (seed, hash) in SEEDS.iter().zip(&hashes) {
-        assert_eq!(trace_hash(*seed, level), *hash, "seed {seed} at the {level} level");
+        assert_eq!(trace_hash_in_new_process(*seed, level), *hash, "seed {seed} at the {level} level");
     }
     assert_eq!(
         hashes.iter().collect::<BTreeSet<_>>().len(),
@@ -33,15 +33,15 @@ fn check(level: &str) {
 
 #[test]
 fn a_seed_gives_the_same_trace_in_fresh_processes_at_the_full_level() {
-    check("full");
+    assert_deterministic("full");
 }
 
 #[test]
-fn a_run_is_the_same_beside_others_and_after_them() {
-    let hash = |seed| sojourn_sim::run(&draw(seed, Level::Full), false).unwrap().trace_hash;
-    let beside: Vec<_> =
+fn concurrent_and_sequential_runs_have_same_trace() {
+    let hash = |seed| sojourn_sim::run(&generate_plan(seed, Level::Full), false).unwrap().trace_hash;
+    let concurrent: Vec<_> =
         SEEDS[..2].iter().map(|seed| (*seed, std::thread::spawn(move || hash(*seed)))).collect();
-    for (seed, beside) in beside {
-        assert_eq!(beside.join().unwrap(), hash(seed), "seed {seed}");
+    for (seed, concurrent) in concurrent {
+        assert_eq!(concurrent.join().unwrap(), hash(seed), "seed {seed}");
     }
 }

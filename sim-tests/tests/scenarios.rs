@@ -3,29 +3,29 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use sojourn_sim::plan::Level;
-use sojourn_sim::scenarios::{FOUND, SCENES, Scenario, level_of};
-use sojourn_sim::{Failing, run};
+use sojourn_sim::scenarios::{GENERATED_SCENARIOS, REGRESSIONS, Scenario, default_level};
+use sojourn_sim::{RunFailure, run};
 
-const SEEDS: u64 = 2;
+const SEEDS_PER_SCENARIO: u64 = 2;
 
-fn hold(scenario: &Scenario, seed: u64, level: Level) {
+fn assert_scenario_passes(scenario: &Scenario, seed: u64, level: Level) {
     let plan = scenario.plan(seed, level).unwrap();
-    let failing = Failing::of(&plan, &run(&plan, false));
-    assert_eq!(failing, None, "{} with seed {seed}", scenario.name);
+    let failure = RunFailure::from_result(&plan, &run(&plan, false));
+    assert_eq!(failure, None, "{} with seed {seed}", scenario.name);
 }
 
 #[test]
-fn every_scene_holds() {
-    for scenario in SCENES {
-        for seed in 0..SEEDS {
-            hold(scenario, seed, level_of(scenario.name));
+fn generated_scenarios_pass() {
+    for scenario in GENERATED_SCENARIOS {
+        for seed in 0..SEEDS_PER_SCENARIO {
+            assert_scenario_passes(scenario, seed, default_level(scenario.name));
         }
     }
 }
 
 #[test]
-fn no_past_failure_comes_back() {
-    for found in FOUND {
-        hold(&found.scenario, found.seed, found.level);
+fn regression_plans_pass() {
+    for regression in REGRESSIONS {
+        assert_scenario_passes(&regression.scenario, regression.seed, regression.level);
     }
 }

@@ -10,7 +10,7 @@ use sojourn_toolkit::error::CliError;
 pub(super) enum Cores {
     First,
     /// All cores except the first, or the only core on a single-core machine.
-    Others,
+    AllButFirst,
 }
 
 /// Runs `work` so that the child processes it starts are pinned to `cores`.
@@ -18,26 +18,29 @@ pub(super) enum Cores {
 /// A child process inherits the CPU affinity of the thread that starts it. The benchmark is the future that
 /// `main` blocks on, so it never moves to another thread.
 #[cfg(target_os = "linux")]
-pub(super) async fn on<T>(
+pub(super) async fn run_pinned<T>(
     cores: Cores,
     work: impl Future<Output = Result<T, CliError>>,
 ) -> Result<T, CliError> {
     let failed = |error| CliError::io("cannot set the CPU affinity", std::io::Error::from(error));
-    let all = sched_getaffinity(None).map_err(failed)?;
-    let mut chosen = all;
-    for (place, core) in (0..CpuSet::MAX_CPU).filter(|core| all.is_set(*core)).enumerate() {
-        if (place == 0) != (cores == Cores::First) && all.count() > 1 {
+    let allowed = sched_getaffinity(None).map_err(failed)?;
+    let mut chosen = allowed;
+    for (index, core) in (0..CpuSet::MAX_CPU).filter(|core| allowed.is_set(*core)).enumerate() {
+        if (index == 0) != (cores == Cores::First) && allowed.count() > 1 {
             chosen.unset(core);
         }
     }
     sched_setaffinity(None, &chosen).map_err(failed)?;
-    let done = work.await;
-    sched_setaffinity(None, &all).map_err(failed)?;
-    done
+    let result = work.await;
+    sched_setaffinity(None, &allowed).map_err(failed)?;
+    result
 }
 
 #[cfg(not(target_os = "linux"))]
-pub(super) async fn on<T>(_: Cores, work: impl Future<Output = Result<T, CliError>>) -> Result<T, CliError> {
+pub(super) async fn run_pinned<T>(
+    _: Cores,
+    work: impl Future<Output = Result<T, CliError>>,
+) -> Result<T, CliError> {
     work.await
 }
 
@@ -46,7 +49,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_child_runs_on_the_chosen_cores_and_later_ones_on_all() {
+    async fn pins_only_child_processes_started_inside_the_work() {
         let cores = async || {
             let mut child =
                 std::process::Command::new("cat").stdin(std::process::Stdio::piped()).spawn().unwrap();
@@ -55,8 +58,8 @@ mod tests {
             Ok(cores)
         };
         let all = cores().await.unwrap();
-        let (first, others) =
-            (on(Cores::First, cores()).await.unwrap(), on(Cores::Others, cores()).await.unwrap());
+        let first = run_pinned(Cores::First, cores()).await.unwrap();
+        let others = run_pinned(Cores::AllButFirst, cores()).await.unwrap();
         assert_eq!((first.count(), others.count()), (1, all.count().max(2) - 1));
         assert_eq!(first == others, all.count() == 1);
         assert_eq!(cores().await.unwrap(), all);

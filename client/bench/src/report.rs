@@ -5,29 +5,29 @@ use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::output::{Output, Table};
 use sojourn_toolkit::progress::Progress;
 
-use super::against::{self, Compared};
+use super::baseline::{self, MetricComparison};
 use super::labels::label;
-use super::load::Measured;
+use super::workload::Measurement;
 
 /// The results of one `sojourn bench` run.
 #[derive(Debug, Default, Serialize)]
 pub(crate) struct Report {
     /// The throughput and latency of each workload.
-    pub(crate) loads: Vec<LoadResult>,
+    pub(crate) loads: Vec<WorkloadResult>,
     /// Individual metrics, such as memory usage and ratios between workloads.
-    pub(crate) figures: Vec<Figure>,
+    pub(crate) figures: Vec<Metric>,
     /// Messages for the user, such as why a benchmark was skipped.
     pub(crate) notes: Vec<String>,
     /// The benchmarks that failed.
-    pub(crate) failed: Vec<FailedPart>,
+    pub(crate) failed: Vec<FailedBenchmark>,
     /// The comparison with the baseline run. Empty unless `--against` was given.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub(crate) compared: Vec<Compared>,
+    pub(crate) compared: Vec<MetricComparison>,
 }
 
 /// A benchmark that failed, with its error.
 #[derive(Clone, Debug, Serialize)]
-pub(crate) struct FailedPart {
+pub(crate) struct FailedBenchmark {
     /// The title of the benchmark.
     pub(crate) part: String,
     /// The error message that explains the failure.
@@ -36,7 +36,7 @@ pub(crate) struct FailedPart {
 
 /// The throughput, latency and CPU cost measured for one workload.
 #[derive(Clone, Debug, Serialize)]
-pub(crate) struct LoadResult {
+pub(crate) struct WorkloadResult {
     /// The workload's name, which `--against` uses to match results between runs.
     pub(crate) name: String,
     /// The number of requests that succeeded during the measurement.
@@ -65,7 +65,7 @@ pub(crate) struct LoadResult {
 
 /// A single measured value, with its unit and design target.
 #[derive(Clone, Debug, Serialize)]
-pub(crate) struct Figure {
+pub(crate) struct Metric {
     /// The metric's name, which `--against` uses to match results between runs.
     pub(crate) name: String,
     /// The measured value, expressed in `unit`.
@@ -76,46 +76,48 @@ pub(crate) struct Figure {
     pub(crate) target: String,
 }
 
-impl LoadResult {
+impl WorkloadResult {
     /// Summarizes a workload's measurement as throughput, CPU cost and latency percentiles.
-    pub(crate) fn new(name: &str, measured: &Measured) -> Self {
-        let at = |quantile| measured.latency_us.value_at_quantile(quantile);
-        let server_cpu_us = measured.cpu_us_per_call();
+    pub(crate) fn new(name: &str, measurement: &Measurement) -> Self {
+        let latency_at = |quantile| measurement.latency_us.value_at_quantile(quantile);
+        let server_cpu_us = measurement.cpu_us_per_request();
         Self {
             name: name.to_owned(),
-            calls: measured.latency_us.len(),
-            errors: measured.errors,
-            first_error: measured.first_error.clone(),
-            rate_per_s: measured.rate(),
+            calls: measurement.latency_us.len(),
+            errors: measurement.errors,
+            first_error: measurement.first_error.clone(),
+            rate_per_s: measurement.throughput_per_s(),
             server_cpu_us,
             rate_per_core_per_s: server_cpu_us.filter(|cpu_us| *cpu_us > 0.0).map(|cpu_us| 1e6 / cpu_us),
-            p50_us: at(0.5),
-            p90_us: at(0.9),
-            p99_us: at(0.99),
-            p999_us: at(0.999),
-            max_us: measured.latency_us.max(),
+            p50_us: latency_at(0.5),
+            p90_us: latency_at(0.9),
+            p99_us: latency_at(0.99),
+            p999_us: latency_at(0.999),
+            max_us: measurement.latency_us.max(),
         }
     }
 }
 
 impl Report {
     /// Adds a metric to the report. `unit` and `target` may be empty.
-    pub(crate) fn figure(&mut self, name: &str, value: f64, unit: &str, target: &str) {
-        let (name, unit, target) = (name.to_owned(), unit.to_owned(), target.to_owned());
-        self.figures.push(Figure { name, value, unit, target });
+    pub(crate) fn add_metric(&mut self, name: &str, value: f64, unit: &str, target: &str) {
+        let name = name.to_owned();
+        let unit = unit.to_owned();
+        let target = target.to_owned();
+        self.figures.push(Metric { name, value, unit, target });
     }
 
     /// Runs one benchmark. A failure is recorded in the report instead of being returned, so that later
     /// benchmarks still run.
-    pub(crate) async fn part(
+    pub(crate) async fn run_benchmark(
         &mut self,
         progress: &Progress,
         part: &str,
         measure: impl AsyncFnOnce(&mut Self) -> Result<(), CliError>,
     ) {
-        progress.step(part);
+        progress.set_step(part);
         if let Err(error) = measure(self).await {
-            self.failed.push(FailedPart { part: part.to_owned(), error: error.to_string() });
+            self.failed.push(FailedBenchmark { part: part.to_owned(), error: error.to_string() });
         }
     }
 
@@ -123,7 +125,7 @@ impl Report {
     ///
     /// # Errors
     /// At least one benchmark failed.
-    pub(crate) fn outcome(&self) -> Result<(), CliError> {
+    pub(crate) fn check_failures(&self) -> Result<(), CliError> {
         match self.failed.len() {
             0 => Ok(()),
             failed => Err(CliError::Failed(format!("{failed} benchmarks failed; see the errors above"))),
@@ -132,36 +134,37 @@ impl Report {
 
     /// Prints the results as tables or JSON, followed by any notes and errors.
     pub(crate) fn print(&self, output: &Output) {
-        output.json(self);
+        output.print_json(self);
         if !self.loads.is_empty() {
-            output.table(&self.load_table());
-            output.line("Latencies are in µs. CPU is server CPU time per request, in µs.");
-            output.line("");
+            output.print_table(&self.workload_table());
+            output.print_line("Latencies are in µs. CPU is server CPU time per request, in µs.");
+            output.print_line("");
         }
-        output.table(&self.figure_table());
+        output.print_table(&self.metric_table());
         if !self.compared.is_empty() {
-            output.line("");
-            output.table(&against::table(&self.compared));
+            output.print_line("");
+            output.print_table(&baseline::comparison_table(&self.compared));
         }
-        self.notes.iter().for_each(|note| output.note(note));
-        for FailedPart { part, error } in &self.failed {
-            output.note(format!("could not measure {part}: {error}"));
+        self.notes.iter().for_each(|note| output.print_note(note));
+        for FailedBenchmark { part, error } in &self.failed {
+            output.print_note(format!("could not measure {part}: {error}"));
         }
         for load in self.loads.iter().filter(|load| load.errors > 0) {
             let reason = load.first_error.as_deref().unwrap_or_default();
             let workload = label(&load.name);
-            output.note(format!("{} requests failed in workload \"{workload}\": {reason}", load.errors));
+            output
+                .print_note(format!("{} requests failed in workload \"{workload}\": {reason}", load.errors));
         }
     }
 
-    fn load_table(&self) -> Table {
+    fn workload_table(&self) -> Table {
         let mut table =
             Table::new(["WORKLOAD", "REQUESTS/S", "CPU", "P50", "P90", "P99", "P99.9", "MAX", "ERRORS"]);
         for load in &self.loads {
-            table.row([
+            table.add_row([
                 label(&load.name),
-                number(load.rate_per_s),
-                load.server_cpu_us.map_or_else(|| "-".to_owned(), number),
+                format_number(load.rate_per_s),
+                load.server_cpu_us.map_or_else(|| "-".to_owned(), format_number),
                 load.p50_us.to_string(),
                 load.p90_us.to_string(),
                 load.p99_us.to_string(),
@@ -173,22 +176,22 @@ impl Report {
         table
     }
 
-    fn figure_table(&self) -> Table {
+    fn metric_table(&self) -> Table {
         let mut table = Table::new(["METRIC", "RESULT", "", "TARGET"]);
-        for figure in &self.figures {
-            let target = figure.target.clone();
-            table.row([label(&figure.name), number(figure.value), label(&figure.unit), target]);
+        for metric in &self.figures {
+            let target = metric.target.clone();
+            table.add_row([label(&metric.name), format_number(metric.value), label(&metric.unit), target]);
         }
         table
     }
 }
 
 /// Formats a number to about three significant digits, without rounding its integer part.
-pub(crate) fn number(value: f64) -> String {
+pub(crate) fn format_number(value: f64) -> String {
     match value.abs() {
-        size if size >= 100.0 => format!("{value:.0}"),
-        size if size >= 10.0 => format!("{value:.1}"),
-        size if size >= 1.0 => format!("{value:.2}"),
+        magnitude if magnitude >= 100.0 => format!("{value:.0}"),
+        magnitude if magnitude >= 10.0 => format!("{value:.1}"),
+        magnitude if magnitude >= 1.0 => format!("{value:.2}"),
         _ => format!("{value:.3}"),
     }
 }
@@ -198,16 +201,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_show_three_digits() {
-        let shown: Vec<_> = [0.0, 0.1234, 1.234, 12.34, 123.4, 123_456.7].map(number).into();
+    fn formats_numbers_to_three_significant_digits() {
+        let shown: Vec<_> = [0.0, 0.1234, 1.234, 12.34, 123.4, 123_456.7].map(format_number).into();
         assert_eq!(shown, ["0.000", "0.123", "1.23", "12.3", "123", "123457"]);
     }
 
     #[test]
-    fn a_figure_stands_beside_its_target() {
+    fn metric_row_includes_its_target() {
         let mut report = Report::default();
-        report.figure("read", 2.0, "µs", "≤ 2.5");
-        let rows = report.figure_table().render();
+        report.add_metric("read", 2.0, "µs", "≤ 2.5");
+        let rows = report.metric_table().render();
         assert!(rows[1].starts_with("read") && rows[1].ends_with("≤ 2.5"), "{rows:?}");
     }
 }

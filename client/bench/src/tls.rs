@@ -26,23 +26,23 @@ pub(crate) const STREAM_WINDOW_BYTES: u32 = 2 << 20;
 pub(crate) const CONNECTION_WINDOW_BYTES: u32 = 8 << 20;
 
 /// Builds a server configuration for TLS 1.3 that requires client certificates.
-pub(crate) fn server(ca: &Path, cert: &Path, key: &Path) -> Result<Arc<ServerConfig>, CliError> {
+pub(crate) fn server_config(ca: &Path, cert: &Path, key: &Path) -> Result<Arc<ServerConfig>, CliError> {
     let provider = Arc::new(ring::default_provider());
     let verifier =
-        WebPkiClientVerifier::builder_with_provider(Arc::new(roots(ca)?), provider.clone()).build();
+        WebPkiClientVerifier::builder_with_provider(Arc::new(load_root_store(ca)?), provider.clone()).build();
     let mut config = ServerConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&TLS13])
-        .map_err(|error| unusable(ca, error))?
-        .with_client_cert_verifier(verifier.map_err(|error| unusable(ca, error))?)
-        .with_single_cert(certificates(cert)?, private_key(key)?)
-        .map_err(|error| unusable(cert, error))?;
+        .map_err(|error| invalid_file_error(ca, error))?
+        .with_client_cert_verifier(verifier.map_err(|error| invalid_file_error(ca, error))?)
+        .with_single_cert(load_certificates(cert)?, load_private_key(key)?)
+        .map_err(|error| invalid_file_error(cert, error))?;
     config.alpn_protocols = vec![b"h2".to_vec()];
     Ok(Arc::new(config))
 }
 
 /// Opens a gRPC channel to `address` (`host:port`), authenticating with the cluster's client certificate.
-pub(crate) async fn channel(state: &ClusterState, address: &str) -> Result<Channel, CliError> {
-    let tls = TlsConnector::from(client(state)?);
+pub(crate) async fn connect_channel(state: &ClusterState, address: &str) -> Result<Channel, CliError> {
+    let tls = TlsConnector::from(client_config(state)?);
     let target = address.to_owned();
     let unreachable = |error| CliError::Unreachable(format!("cannot connect to {address}: {error}"));
     // The scheme is `http` because the connector below performs the TLS handshake, not tonic.
@@ -51,7 +51,8 @@ pub(crate) async fn channel(state: &ClusterState, address: &str) -> Result<Chann
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .connect_with_connector(service_fn(move |_: Uri| {
-            let (tls, target) = (tls.clone(), target.clone());
+            let tls = tls.clone();
+            let target = target.clone();
             async move {
                 let stream = TcpStream::connect(target).await?;
                 stream.set_nodelay(true)?;
@@ -63,37 +64,37 @@ pub(crate) async fn channel(state: &ClusterState, address: &str) -> Result<Chann
         .map_err(unreachable)
 }
 
-fn client(state: &ClusterState) -> Result<Arc<ClientConfig>, CliError> {
+fn client_config(state: &ClusterState) -> Result<Arc<ClientConfig>, CliError> {
     let mut config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
         .with_protocol_versions(&[&TLS13])
-        .map_err(|error| unusable(&state.cert_file, error))?
-        .with_root_certificates(roots(&state.ca_file)?)
-        .with_client_auth_cert(certificates(&state.cert_file)?, private_key(&state.key_file)?)
-        .map_err(|error| unusable(&state.cert_file, error))?;
+        .map_err(|error| invalid_file_error(&state.cert_file, error))?
+        .with_root_certificates(load_root_store(&state.ca_file)?)
+        .with_client_auth_cert(load_certificates(&state.cert_file)?, load_private_key(&state.key_file)?)
+        .map_err(|error| invalid_file_error(&state.cert_file, error))?;
     config.alpn_protocols = vec![b"h2".to_vec()];
     Ok(Arc::new(config))
 }
 
-fn roots(file: &Path) -> Result<RootCertStore, CliError> {
+fn load_root_store(file: &Path) -> Result<RootCertStore, CliError> {
     let mut roots = RootCertStore::empty();
-    for certificate in certificates(file)? {
-        roots.add(certificate).map_err(|error| unusable(file, error))?;
+    for certificate in load_certificates(file)? {
+        roots.add(certificate).map_err(|error| invalid_file_error(file, error))?;
     }
     Ok(roots)
 }
 
-fn certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, CliError> {
-    pem::certificates(&read(file)?).map_err(|error| unusable(file, error))
+fn load_certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, CliError> {
+    pem::certificates(&read_pem_file(file)?).map_err(|error| invalid_file_error(file, error))
 }
 
-fn private_key(file: &Path) -> Result<PrivateKeyDer<'static>, CliError> {
-    pem::private_key(&read(file)?).map_err(|error| unusable(file, error))
+fn load_private_key(file: &Path) -> Result<PrivateKeyDer<'static>, CliError> {
+    pem::private_key(&read_pem_file(file)?).map_err(|error| invalid_file_error(file, error))
 }
 
-fn read(file: &Path) -> Result<String, CliError> {
-    text::read_pem(file).map(|text| text.as_str().to_owned()).map_err(|error| unusable(file, error))
+fn read_pem_file(file: &Path) -> Result<String, CliError> {
+    text::read_pem(file).map(|text| text.as_str().to_owned()).map_err(|error| invalid_file_error(file, error))
 }
 
-fn unusable(file: &Path, error: impl std::fmt::Display) -> CliError {
+fn invalid_file_error(file: &Path, error: impl std::fmt::Display) -> CliError {
     CliError::Failed(format!("cannot use {}: {error}", file.display()))
 }

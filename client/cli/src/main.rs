@@ -17,7 +17,7 @@ mod export;
 mod nodes;
 mod prepare;
 mod size;
-mod times;
+mod time_format;
 mod top;
 
 use std::path::Path;
@@ -27,7 +27,7 @@ use clap::FromArgMatches;
 use clap::error::{ContextKind, ContextValue};
 use sojourn_bench::soak;
 use sojourn_toolkit::args::access::Named;
-use sojourn_toolkit::cluster::Place;
+use sojourn_toolkit::cluster::ClusterLocation;
 use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::output::Output;
 
@@ -46,26 +46,26 @@ fn main() -> ExitCode {
     if Path::new(&invoked_as).file_name().is_some_and(|name| name == NODE_BINARY_NAME) {
         return sojourn_node::daemon::main();
     }
-    let matches = args::command().try_get_matches().unwrap_or_else(|error| without_credentials(error).exit());
+    let matches = args::command().try_get_matches().unwrap_or_else(|error| redact_credentials(error).exit());
     let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     let output = Output::new(cli.format());
     let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
         Ok(runtime) => runtime,
-        Err(error) => return report(&output, &CliError::io("cannot start the runtime", error)),
+        Err(error) => return report_error(&output, &CliError::io("cannot start the runtime", error)),
     };
-    let named = cli.access.named(&matches).map_err(CliError::Usage);
-    let outcome = named.and_then(|named| runtime.block_on(run(cli, named, &output)));
+    let selector = cli.access.named(&matches).map_err(CliError::Usage);
+    let outcome = selector.and_then(|selector| runtime.block_on(run_command(cli, selector, &output)));
     // Do not wait for background work: a proxy or a stream may be blocked on input that never arrives.
     runtime.shutdown_background();
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
-        Err(error) => report(&output, &error),
+        Err(error) => report_error(&output, &error),
     }
 }
 
 /// Removes credentials from a usage error. Such errors quote the invalid argument, which may be a URL with a
 /// password.
-fn without_credentials(mut error: clap::Error) -> clap::Error {
+fn redact_credentials(mut error: clap::Error) -> clap::Error {
     for kind in [ContextKind::InvalidArg, ContextKind::InvalidValue, ContextKind::InvalidSubcommand] {
         if let Some(ContextValue::String(text)) = error.get(kind) {
             error.insert(kind, ContextValue::String(sojourn_net::hide_credentials(text)));
@@ -74,43 +74,43 @@ fn without_credentials(mut error: clap::Error) -> clap::Error {
     error
 }
 
-fn report(output: &Output, error: &CliError) -> ExitCode {
-    output.error(error);
+fn report_error(output: &Output, error: &CliError) -> ExitCode {
+    output.print_error(error);
     ExitCode::from(error.exit_code())
 }
 
-async fn run(cli: Cli, named: Option<Named>, output: &Output) -> Result<(), CliError> {
+async fn run_command(cli: Cli, selector: Option<Named>, output: &Output) -> Result<(), CliError> {
     let access = cli.access;
     // Resolve the cluster lazily, so that offline commands work even if the selected context is invalid.
-    let place = || Place::find(&access, named);
+    let resolve_target = || ClusterLocation::resolve(&access, selector);
     match cli.command {
         Command::Up(args) => commands::up::run(&access.data_dir(), args, output).await,
         Command::Prepare(args) => prepare::run(&args, output),
-        Command::Link(command) => commands::link::run(&place()?, command, output).await,
-        Command::Node(command) => commands::node::run(&place()?, command, output).await,
-        Command::Region(command) => commands::region::run(&place()?, command, output).await,
+        Command::Link(command) => commands::link::run(&resolve_target()?, command, output).await,
+        Command::Node(command) => commands::node::run(&resolve_target()?, command, output).await,
+        Command::Region(command) => commands::region::run(&resolve_target()?, command, output).await,
         Command::Context(command) => commands::context::run(&access, command, output),
-        Command::Session(args) => commands::session::run(&place()?, args, output).await,
-        Command::Principal(args) => commands::principal::run(&place()?, args, output).await,
-        Command::Policy(args) => commands::policy::run(&place()?, args, output).await,
-        Command::Namespace(command) => commands::namespace::run(&place()?, command, output).await,
-        Command::Backup(args) => backup::backup(&place()?, args, output).await,
-        Command::Restore(args) => backup::restore(place, args, output).await,
-        Command::Watch(args) => commands::watch::run(&place()?, args, output).await,
+        Command::Session(args) => commands::session::run(&resolve_target()?, args, output).await,
+        Command::Principal(args) => commands::principal::run(&resolve_target()?, args, output).await,
+        Command::Policy(args) => commands::policy::run(&resolve_target()?, args, output).await,
+        Command::Namespace(command) => commands::namespace::run(&resolve_target()?, command, output).await,
+        Command::Backup(args) => backup::backup(&resolve_target()?, args, output).await,
+        Command::Restore(args) => backup::restore(resolve_target, args, output).await,
+        Command::Watch(args) => commands::watch::run(&resolve_target()?, args, output).await,
         Command::Access(command) => commands::access::run(command, output),
         Command::Audit(command) => commands::audit::run(command, output),
-        Command::Keys(command) => commands::keys::run(&place()?, command, output).await,
+        Command::Keys(command) => commands::keys::run(&resolve_target()?, command, output).await,
         Command::Import(ImportCommand::Redis(args)) => commands::import_redis::run(args, output).await,
-        Command::Archive(args) => commands::archive::run(&place()?, args, output).await,
-        Command::Explain(args) => commands::explain::run(&place()?, args, output).await,
-        Command::Status(args) => commands::status::run(&place()?, args, output).await,
-        Command::Top => top::run(&place()?, output).await,
+        Command::Archive(args) => commands::archive::run(&resolve_target()?, args, output).await,
+        Command::Explain(args) => commands::explain::run(&resolve_target()?, args, output).await,
+        Command::Status(args) => commands::status::run(&resolve_target()?, args, output).await,
+        Command::Top => top::run(&resolve_target()?, output).await,
         Command::Size(args) => size::run(&args, output),
-        Command::Doctor => doctor::run(&place()?, output).await,
-        Command::Members(args) => commands::members::run(&place()?, &args, output).await,
-        Command::Layout(args) => commands::layout::run(&place()?, &args, output).await,
+        Command::Doctor => doctor::run(&resolve_target()?, output).await,
+        Command::Members(args) => commands::members::run(&resolve_target()?, &args, output).await,
+        Command::Layout(args) => commands::layout::run(&resolve_target()?, &args, output).await,
         Command::Demo(args) => demo::run(args, output).await,
-        Command::Soak(args) => soak::run(&place()?, args, output).await,
+        Command::Soak(args) => soak::run(&resolve_target()?, args, output).await,
         Command::Bench(args) => sojourn_bench::run(access.data.as_deref(), args, output).await,
         Command::BenchEcho(args) => sojourn_bench::echo::run(args, output).await,
         Command::Completions(args) => commands::completions::run(&args, output),

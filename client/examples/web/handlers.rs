@@ -11,16 +11,16 @@ use serde::{Deserialize, Serialize};
 use sojourn_client::Auth;
 use sojourn_client::web::{WebError, WebSession};
 
-const CATALOGUE: [&str; 4] = ["apple", "bread", "cheese", "tea"];
+const CATALOG: [&str; 4] = ["apple", "bread", "cheese", "tea"];
 const QUANTITY_MAX: i64 = 99;
 
 #[derive(Deserialize)]
-pub(crate) struct Login {
+pub(crate) struct LoginForm {
     user: String,
 }
 
 #[derive(Deserialize)]
-pub(crate) struct Item {
+pub(crate) struct AddToCartForm {
     item: String,
     quantity: i64,
 }
@@ -40,7 +40,7 @@ pub(crate) struct Preferences {
 }
 
 #[derive(Deserialize)]
-pub(crate) struct Wishes {
+pub(crate) struct PreferencesForm {
     theme: Option<String>,
     language: Option<String>,
 }
@@ -54,7 +54,7 @@ pub(crate) async fn welcome(session: WebSession) -> Result<String, WebError> {
 pub(crate) async fn log_in(
     session: WebSession,
     headers: HeaderMap,
-    Form(login): Form<Login>,
+    Form(login): Form<LoginForm>,
 ) -> Result<Response, WebError> {
     if login.user.is_empty() || login.user.len() > 64 {
         return Ok((StatusCode::BAD_REQUEST, "user must be 1 to 64 bytes long\n").into_response());
@@ -73,8 +73,8 @@ pub(crate) async fn log_out(session: WebSession) -> Result<&'static str, WebErro
 
 pub(crate) async fn show_cart(session: WebSession) -> Result<Json<Cart>, WebError> {
     let mut items = BTreeMap::new();
-    for item in CATALOGUE {
-        let quantity = session.counter(&key(item)).await?;
+    for item in CATALOG {
+        let quantity = session.counter(&cart_counter_name(item)).await?;
         if quantity > 0 {
             items.insert(item, quantity);
         }
@@ -83,33 +83,36 @@ pub(crate) async fn show_cart(session: WebSession) -> Result<Json<Cart>, WebErro
     Ok(Json(Cart { user, items }))
 }
 
-pub(crate) async fn add_to_cart(session: WebSession, Form(wanted): Form<Item>) -> Result<Response, WebError> {
-    let Some(item) = CATALOGUE.into_iter().find(|known| *known == wanted.item) else {
-        return Ok((StatusCode::NOT_FOUND, format!("we sell {}\n", CATALOGUE.join(", "))).into_response());
+pub(crate) async fn add_to_cart(
+    session: WebSession,
+    Form(form): Form<AddToCartForm>,
+) -> Result<Response, WebError> {
+    let Some(item) = CATALOG.into_iter().find(|known| *known == form.item) else {
+        return Ok((StatusCode::NOT_FOUND, format!("we sell {}\n", CATALOG.join(", "))).into_response());
     };
-    session.add(&key(item), wanted.quantity.clamp(-QUANTITY_MAX, QUANTITY_MAX))?;
+    session.add(&cart_counter_name(item), form.quantity.clamp(-QUANTITY_MAX, QUANTITY_MAX))?;
     Ok(show_cart(session).await?.into_response())
 }
 
-pub(crate) async fn preferences(session: WebSession) -> Result<Json<Preferences>, WebError> {
+pub(crate) async fn show_preferences(session: WebSession) -> Result<Json<Preferences>, WebError> {
     Ok(Json(session.data().await?))
 }
 
 /// Saves only the preferences that were submitted and have changed.
 pub(crate) async fn set_preferences(
     session: WebSession,
-    Form(wishes): Form<Wishes>,
+    Form(form): Form<PreferencesForm>,
 ) -> Result<Json<Preferences>, WebError> {
     let change = |preferences: &mut Preferences| {
-        if let Some(theme) = wishes.theme {
+        if let Some(theme) = form.theme {
             preferences.theme = theme;
         }
-        preferences.language = wishes.language.or(preferences.language.take());
+        preferences.language = form.language.or(preferences.language.take());
     };
     session.update(change).await?;
-    preferences(session).await
+    show_preferences(session).await
 }
 
-fn key(item: &str) -> String {
+fn cart_counter_name(item: &str) -> String {
     format!("cart.{item}")
 }

@@ -5,8 +5,9 @@ use axum::middleware::Next;
 use axum::response::Response;
 use sojourn_client::web::NotSaved;
 
-pub(crate) async fn requests(request: Request, next: Next) -> Response {
-    let (method, path) = (request.method().clone(), request.uri().path().to_owned());
+pub(crate) async fn log_request(request: Request, next: Next) -> Response {
+    let method = request.method().clone();
+    let path = request.uri().path().to_owned();
     let response = next.run(request).await;
     let status = response.status().as_u16();
     match response.extensions().get::<NotSaved>() {

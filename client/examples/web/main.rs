@@ -24,7 +24,7 @@ mod handlers;
 mod log;
 #[path = "../shop/settings.rs"]
 mod settings;
-mod stop;
+mod shutdown;
 
 use std::error::Error;
 use std::io::Write;
@@ -56,15 +56,15 @@ async fn main() -> Result<(), Box<dyn Error>> {
         .route("/login", post(handlers::log_in))
         .route("/logout", post(handlers::log_out))
         .route("/cart", get(handlers::show_cart).post(handlers::add_to_cart))
-        .route("/preferences", get(handlers::preferences).post(handlers::set_preferences))
+        .route("/preferences", get(handlers::show_preferences).post(handlers::set_preferences))
         .layer(sessions.clone())
-        .layer(middleware::from_fn(log::requests));
+        .layer(middleware::from_fn(log::log_request));
 
     let listener = TcpListener::bind(("127.0.0.1", settings.port)).await?;
     writeln!(std::io::stdout(), "web listening on http://{}, region {region}", listener.local_addr()?)?;
     // Let a logout finish even if the browser disconnects before the response.
     let listener = HalfCloseListener::new(listener);
-    axum::serve(listener, app).with_graceful_shutdown(stop::signal()?).await?;
+    axum::serve(listener, app).with_graceful_shutdown(shutdown::signal()?).await?;
     // Wait for background writes whose browser has disconnected.
     sessions.finish_writes().await;
     Ok(())

@@ -1,6 +1,6 @@
 //! The read cache's size and age limits.
 
-use crate::config::{ConfigError, check};
+use crate::config::{ConfigError, check_field};
 
 const AGE_MS_MAX: u32 = 60_000;
 const ENTRIES_MAX: usize = 1 << 20;
@@ -49,9 +49,9 @@ impl ReadCacheConfig {
 
     pub(crate) fn validate(&self) -> Result<(), ConfigError> {
         let age_ok = (1..=AGE_MS_MAX).contains(&self.age_max_ms);
-        check("read_cache.age_max_ms", age_ok, "must be 1 to 60000")?;
+        check_field("read_cache.age_max_ms", age_ok, "must be 1 to 60000")?;
         let entries_ok = (1..=ENTRIES_MAX).contains(&self.entries_max);
-        check("read_cache.entries_max", entries_ok, "must be 1 to 1048576")?;
-        check("read_cache.bytes_max", self.bytes_max > 0, "must be at least 1")
+        check_field("read_cache.entries_max", entries_ok, "must be 1 to 1048576")?;
+        check_field("read_cache.bytes_max", self.bytes_max > 0, "must be at least 1")
     }
 }

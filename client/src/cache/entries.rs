@@ -6,106 +6,119 @@ use std::collections::{BTreeMap, HashMap};
 use bytes::Bytes;
 use tokio::time::Instant;
 
-use super::{FeedKey, Key};
+use super::{CacheKey, FeedKey};
 use crate::model::{Read, Session};
 
 /// The approximate memory that an entry uses in addition to the session's content, in bytes.
-const ENTRY_BYTES: usize = 512;
+const ENTRY_OVERHEAD_BYTES: usize = 512;
 
-pub(super) struct Entry {
+pub(super) struct CacheEntry {
     /// The hash of the session ID that the read used.
-    pub(super) id: [u8; blake3::OUT_LEN],
+    pub(super) id_hash: [u8; blake3::OUT_LEN],
     pub(super) read: Read,
     /// The causal token that the read sent.
-    pub(super) shown: Bytes,
-    pub(super) usable_until: Instant,
+    pub(super) request_token: Bytes,
+    pub(super) expires_at: Instant,
 }
 
 type SessionHash = [u8; blake3::OUT_LEN];
 
-pub(super) struct Entries {
+pub(super) struct CacheEntries {
     entries_max: usize,
     bytes_max: usize,
     /// One entry per session, whichever of its IDs was used to read it. Each value is (sequence number, size
     /// in bytes, entry).
-    by_session: HashMap<SessionHash, (u64, usize, Entry)>,
+    by_session: HashMap<SessionHash, (u64, usize, CacheEntry)>,
     /// Sessions by insertion sequence number, oldest first.
-    by_age: BTreeMap<u64, SessionHash>,
+    by_insertion_order: BTreeMap<u64, SessionHash>,
     /// Sessions by their change feed key.
     by_feed_key: HashMap<FeedKey, SessionHash>,
-    next_age: u64,
-    bytes: usize,
+    next_sequence: u64,
+    total_bytes: usize,
 }
 
-impl Entries {
+impl CacheEntries {
     pub(super) fn new(entries_max: usize, bytes_max: usize) -> Self {
-        let (by_session, by_age, by_feed_key) = (HashMap::new(), BTreeMap::new(), HashMap::new());
-        Self { entries_max, bytes_max, by_session, by_age, by_feed_key, next_age: 0, bytes: 0 }
+        let by_session = HashMap::new();
+        let by_insertion_order = BTreeMap::new();
+        let by_feed_key = HashMap::new();
+        Self {
+            entries_max,
+            bytes_max,
+            by_session,
+            by_insertion_order,
+            by_feed_key,
+            next_sequence: 0,
+            total_bytes: 0,
+        }
     }
 
-    pub(super) fn get(&mut self, key: &Key, token: &[u8], now: Instant) -> Option<Read> {
-        let (_, _, entry) = self.by_session.get(&key.session)?;
+    pub(super) fn get(&mut self, key: &CacheKey, token: &[u8], now: Instant) -> Option<Read> {
+        let (_, _, entry) = self.by_session.get(&key.session_hash)?;
         // Another ID of the same session may have been rotated away or forged, so only a node can accept it.
-        if entry.id != key.id {
+        if entry.id_hash != key.id_hash {
             return None;
         }
-        if entry.usable_until <= now {
-            self.remove(&key.session);
+        if entry.expires_at <= now {
+            self.remove(&key.session_hash);
             return None;
         }
         // Causal tokens are opaque to the client, so the entry is known to cover only the tokens that its
         // read sent or returned.
-        let covered = token.is_empty() || token == entry.shown || token == entry.read.token.as_bytes();
+        let covered =
+            token.is_empty() || token == entry.request_token || token == entry.read.token.as_bytes();
         covered.then(|| entry.read.clone())
     }
 
-    pub(super) fn put(&mut self, session: SessionHash, entry: Entry) {
+    pub(super) fn put(&mut self, session: SessionHash, entry: CacheEntry) {
         self.remove(&session);
-        let bytes = ENTRY_BYTES + entry.shown.len() + bytes_of(&entry.read.session);
+        let bytes =
+            ENTRY_OVERHEAD_BYTES + entry.request_token.len() + content_size_bytes(&entry.read.session);
         if bytes > self.bytes_max {
             return;
         }
-        self.by_age.insert(self.next_age, session);
+        self.by_insertion_order.insert(self.next_sequence, session);
         self.by_feed_key.insert(entry.read.session.feed_key, session);
-        self.by_session.insert(session, (self.next_age, bytes, entry));
-        self.bytes += bytes;
-        self.next_age += 1;
-        while self.bytes > self.bytes_max || self.by_session.len() > self.entries_max {
-            let Some((_, oldest)) = self.by_age.first_key_value() else { return };
+        self.by_session.insert(session, (self.next_sequence, bytes, entry));
+        self.total_bytes += bytes;
+        self.next_sequence += 1;
+        while self.total_bytes > self.bytes_max || self.by_session.len() > self.entries_max {
+            let Some((_, oldest)) = self.by_insertion_order.first_key_value() else { return };
             let oldest = *oldest;
             self.remove(&oldest);
         }
     }
 
-    pub(super) fn remove_told(&mut self, feed_key: &FeedKey) {
+    pub(super) fn remove_by_feed_key(&mut self, feed_key: &FeedKey) {
         if let Some(session) = self.by_feed_key.get(feed_key).copied() {
             self.remove(&session);
         }
     }
 
     /// Removes all sessions of a principal.
-    pub(super) fn remove_of(&mut self, principal: &str) {
-        let is_its = |(_, _, entry): &&(u64, usize, Entry)| entry.read.session.principal() == Some(principal);
+    pub(super) fn remove_by_principal(&mut self, principal: &str) {
+        let has_principal =
+            |(_, _, entry): &&(u64, usize, CacheEntry)| entry.read.session.principal() == Some(principal);
         let sessions: Vec<FeedKey> = self
             .by_session
             .values()
-            .filter(is_its)
+            .filter(has_principal)
             .map(|(_, _, entry)| entry.read.session.feed_key)
             .collect();
-        sessions.iter().for_each(|feed_key| self.remove_told(feed_key));
+        sessions.iter().for_each(|feed_key| self.remove_by_feed_key(feed_key));
     }
 
     /// Removes a session's entry, whichever of its IDs was used to read it.
     pub(super) fn remove(&mut self, session: &SessionHash) {
         if let Some((age, bytes, entry)) = self.by_session.remove(session) {
-            self.by_age.remove(&age);
+            self.by_insertion_order.remove(&age);
             self.by_feed_key.remove(&entry.read.session.feed_key);
-            self.bytes -= bytes;
+            self.total_bytes -= bytes;
         }
     }
 }
 
-fn bytes_of(session: &Session) -> usize {
+fn content_size_bytes(session: &Session) -> usize {
     let attributes = session.attributes.iter().map(|(name, value)| name.len() + value.as_bytes().len());
     let counters = session.counters.keys().map(|name| name.len() + size_of::<i64>());
     let sets = session.sets.iter().map(|(name, set)| name.len() + set.iter().map(Bytes::len).sum::<usize>());
@@ -124,11 +137,11 @@ mod tests {
     use crate::model::CausalToken;
     use crate::runtime;
 
-    fn key(number: usize) -> Key {
-        Key::of("shop", &number.to_string())
+    fn cache_key(number: usize) -> CacheKey {
+        CacheKey::new("shop", &number.to_string())
     }
 
-    fn entry(number: usize, content_bytes: usize) -> Entry {
+    fn sample_entry(number: usize, content_bytes: usize) -> CacheEntry {
         let mut session = Session::default();
         session.attributes.insert("a".to_owned(), "x".repeat(content_bytes).into());
         let read = Read {
@@ -138,68 +151,70 @@ mod tests {
             id_replaced: false,
             revocations_staleness_ms: BTreeMap::new(),
         };
-        Entry {
-            id: key(number).id,
+        CacheEntry {
+            id_hash: cache_key(number).id_hash,
             read,
-            shown: "shown".into(),
-            usable_until: runtime::now() + Duration::from_secs(1),
+            request_token: "shown".into(),
+            expires_at: runtime::now() + Duration::from_secs(1),
         }
     }
 
     #[test]
-    fn an_entry_is_served_until_it_is_too_old() {
-        let mut entries = Entries::new(10, 10_000);
-        entries.put(key(1).session, entry(1, 1));
+    fn serves_entry_until_it_expires() {
+        let mut entries = CacheEntries::new(10, 10_000);
+        entries.put(cache_key(1).session_hash, sample_entry(1, 1));
         let now = runtime::now();
-        assert!(entries.get(&key(1), b"", now).is_some());
-        assert!(entries.get(&key(1), b"", now + Duration::from_secs(2)).is_none());
-        assert!(entries.get(&key(1), b"", now).is_none(), "gone for good");
-        assert_eq!((entries.bytes, entries.by_age.len()), (0, 0));
+        assert!(entries.get(&cache_key(1), b"", now).is_some());
+        assert!(entries.get(&cache_key(1), b"", now + Duration::from_secs(2)).is_none());
+        assert!(entries.get(&cache_key(1), b"", now).is_none(), "gone for good");
+        assert_eq!((entries.total_bytes, entries.by_insertion_order.len()), (0, 0));
     }
 
     #[test]
-    fn a_token_must_be_one_that_the_entry_is_known_to_cover() {
-        let mut entries = Entries::new(10, 10_000);
-        entries.put(key(1).session, entry(1, 1));
-        let served =
-            |entries: &mut Entries, token: &[u8]| entries.get(&key(1), token, runtime::now()).is_some();
+    fn serves_entry_only_for_causal_tokens_it_covers() {
+        let mut entries = CacheEntries::new(10, 10_000);
+        entries.put(cache_key(1).session_hash, sample_entry(1, 1));
+        let served = |entries: &mut CacheEntries, token: &[u8]| {
+            entries.get(&cache_key(1), token, runtime::now()).is_some()
+        };
         assert!(served(&mut entries, b"came") && served(&mut entries, b"shown"));
         assert!(!served(&mut entries, b"newer"));
     }
 
     #[test]
-    fn what_was_read_by_one_id_is_not_served_by_another_and_goes_with_the_session() {
-        let (first, rotated) = (Key::of("shop", "1"), Key::of("shop", "1~secret"));
-        let mut entries = Entries::new(10, 10_000);
-        let kept = Entry { id: rotated.id, ..entry(1, 1) };
-        entries.put(rotated.session, kept);
+    fn entry_is_served_by_exact_id_but_removed_by_any_id() {
+        let first = CacheKey::new("shop", "1");
+        let rotated = CacheKey::new("shop", "1~secret");
+        let mut entries = CacheEntries::new(10, 10_000);
+        let rotated_entry = CacheEntry { id_hash: rotated.id_hash, ..sample_entry(1, 1) };
+        entries.put(rotated.session_hash, rotated_entry);
         assert!(entries.get(&first, b"", runtime::now()).is_none());
         assert!(entries.get(&rotated, b"", runtime::now()).is_some());
-        entries.remove(&first.session);
+        entries.remove(&first.session_hash);
         assert!(entries.get(&rotated, b"", runtime::now()).is_none());
     }
 
     #[test]
-    fn the_oldest_make_room() {
-        let mut entries = Entries::new(3, 1 << 20);
-        (0..5).for_each(|number| entries.put(key(number).session, entry(number, 1)));
-        let kept: Vec<usize> =
-            (0..5).filter(|number| entries.get(&key(*number), b"", runtime::now()).is_some()).collect();
-        assert_eq!(kept, [2, 3, 4]);
+    fn evicts_oldest_entries_when_full() {
+        let mut entries = CacheEntries::new(3, 1 << 20);
+        (0..5).for_each(|number| entries.put(cache_key(number).session_hash, sample_entry(number, 1)));
+        let remaining: Vec<usize> =
+            (0..5).filter(|number| entries.get(&cache_key(*number), b"", runtime::now()).is_some()).collect();
+        assert_eq!(remaining, [2, 3, 4]);
 
-        let mut entries = Entries::new(100, 3 * (ENTRY_BYTES + 100));
-        (0..5).for_each(|number| entries.put(key(number).session, entry(number, 80)));
+        let mut entries = CacheEntries::new(100, 3 * (ENTRY_OVERHEAD_BYTES + 100));
+        (0..5).for_each(|number| entries.put(cache_key(number).session_hash, sample_entry(number, 80)));
         assert_eq!(entries.by_session.len(), 3);
-        entries.put(key(9).session, entry(9, 5_000));
+        entries.put(cache_key(9).session_hash, sample_entry(9, 5_000));
         assert_eq!(entries.by_session.len(), 3, "what is larger than all room is not kept");
     }
 
     #[test]
-    fn room_is_counted_once_however_often_an_entry_is_put() {
-        let mut entries = Entries::new(10, 10_000);
-        (0..50).for_each(|_| entries.put(key(1).session, entry(1, 100)));
+    fn replacing_entry_counts_its_size_once() {
+        let mut entries = CacheEntries::new(10, 10_000);
+        (0..50).for_each(|_| entries.put(cache_key(1).session_hash, sample_entry(1, 100)));
         assert_eq!(entries.by_session.len(), 1);
-        entries.remove(&key(1).session);
-        assert_eq!((entries.bytes, entries.by_age.len()), (0, 0));
+        entries.remove(&cache_key(1).session_hash);
+        assert_eq!((entries.total_bytes, entries.by_insertion_order.len()), (0, 0));
     }
 }

@@ -7,13 +7,13 @@ use sojourn_proto::session::v1::pipeline_call::Call;
 use sojourn_proto::session::v1::pipeline_reply::Reply;
 use sojourn_proto::session::v1::{BatchGetRequest, BatchGetResult};
 
-use super::get::read;
-use super::unexpected;
-use super::write::{read_settings, send_by_await};
+use super::builder_macros::{read_settings, send_by_await};
+use super::get::read_from_response;
+use super::unexpected_response;
 use crate::client::Client;
 use crate::error::{Error, from_wire};
 use crate::model::{Read, SessionId};
-use crate::routing::Place;
+use crate::routing::RouteTarget;
 
 /// A request that reads several sessions in one namespace. Created by [`Client::batch_get`].
 #[must_use = "a request does nothing until it is awaited"]
@@ -35,19 +35,23 @@ impl<'c> BatchGetCall<'c> {
 
     /// Sends the whole batch to one node, which forwards the reads for sessions that it does not store.
     async fn send(self) -> Result<Vec<Result<Read, Error>>, Error> {
-        let (settings, asked, wanted) = (self.prepare(), self.request.session_ids.len(), self.wanted());
-        match self.client.call(Place::Anywhere, Call::BatchGet(self.request), settings).await? {
-            Reply::BatchGet(response) if response.results.len() == asked => {
-                Ok(response.results.into_iter().map(|result| outcome(result, &wanted)).collect())
-            }
-            _ => unexpected("BatchGet"),
+        let settings = self.prepare();
+        let id_count = self.request.session_ids.len();
+        let wanted = self.selected_attributes();
+        match self.client.send_request(RouteTarget::AnyNode, Call::BatchGet(self.request), settings).await? {
+            Reply::BatchGet(response) if response.results.len() == id_count => Ok(response
+                .results
+                .into_iter()
+                .map(|result| read_from_batch_result(result, &wanted))
+                .collect()),
+            _ => unexpected_response("BatchGet"),
         }
     }
 }
 
-fn outcome(result: BatchGetResult, attributes: &[String]) -> Result<Read, Error> {
+fn read_from_batch_result(result: BatchGetResult, attributes: &[String]) -> Result<Read, Error> {
     match result.outcome {
-        Some(Outcome::Found(response)) => read(response, attributes),
+        Some(Outcome::Found(response)) => read_from_response(response, attributes),
         Some(Outcome::Error(error)) => Err(from_wire(error)),
         None => Err(Error::protocol("a BatchGet result has no outcome")),
     }

@@ -6,12 +6,12 @@ use sojourn_proto::session::v1::pipeline_call::Call;
 use sojourn_proto::session::v1::pipeline_reply::Reply;
 use sojourn_proto::session::v1::{CreateRequest, CreateResponse};
 
-use super::unexpected;
-use super::write::{send_by_await, write_settings};
+use super::builder_macros::{send_by_await, write_settings};
+use super::unexpected_response;
 use crate::client::Client;
 use crate::error::{Details, Error};
 use crate::model::{CausalToken, Changes, Created, Session, SessionId};
-use crate::routing::Place;
+use crate::routing::RouteTarget;
 
 /// A request that creates a session. Created by [`Client::create`].
 #[must_use = "a request does nothing until it is awaited"]
@@ -68,19 +68,19 @@ impl<'c> CreateCall<'c> {
     async fn send(mut self) -> Result<Created, Error> {
         let settings = self.prepare();
         let place = match self.request.adopted_session_id.as_str() {
-            "" => Place::Anywhere,
-            id => Place::of(&self.request.namespace, id),
+            "" => RouteTarget::AnyNode,
+            id => RouteTarget::for_session(&self.request.namespace, id),
         };
         loop {
             let request = self.request.clone();
-            match self.client.call(place, Call::Create(request), settings).await {
-                Ok(Reply::Create(response)) => return created(response),
-                Ok(_) => return unexpected("Create"),
+            match self.client.send_request(place, Call::Create(request), settings).await {
+                Ok(Reply::Create(response)) => return created_from_response(response),
+                Ok(_) => return unexpected_response("Create"),
                 // Nodes of the first release ignore `clamp_timeouts`, but their error states the allowed
                 // range. Clamp here and retry.
-                Err(Error::InvalidArgument(refused)) if self.request.clamp_timeouts => {
-                    if !clamp(&mut self.request, &refused) {
-                        return Err(Error::InvalidArgument(refused));
+                Err(Error::InvalidArgument(rejection)) if self.request.clamp_timeouts => {
+                    if !clamp_rejected_timeout(&mut self.request, &rejection) {
+                        return Err(Error::InvalidArgument(rejection));
                     }
                 }
                 Err(error) => return Err(error),
@@ -89,7 +89,7 @@ impl<'c> CreateCall<'c> {
     }
 }
 
-fn created(response: CreateResponse) -> Result<Created, Error> {
+fn created_from_response(response: CreateResponse) -> Result<Created, Error> {
     let session = response.session.ok_or_else(|| Error::protocol("the Create response has no session"))?;
     Ok(Created {
         id: response.session_id.into(),
@@ -101,14 +101,14 @@ fn created(response: CreateResponse) -> Result<Created, Error> {
 
 /// Clamps the timeout that `rejection` names to the allowed range. Returns false if the request is unchanged,
 /// for example because the error is about another field.
-fn clamp(request: &mut CreateRequest, refused: &Details) -> bool {
-    let fact = |name: &str| refused.metadata.get(name).map_or("", String::as_str);
-    let timeout_ms = match fact("field") {
+fn clamp_rejected_timeout(request: &mut CreateRequest, rejection: &Details) -> bool {
+    let metadata_value = |name: &str| rejection.metadata.get(name).map_or("", String::as_str);
+    let timeout_ms = match metadata_value("field") {
         "idle_timeout_ms" => &mut request.idle_timeout_ms,
         "absolute_timeout_ms" => &mut request.absolute_timeout_ms,
         _ => return false,
     };
-    let allowed = fact("allowed").split_once(" to ");
+    let allowed = metadata_value("allowed").split_once(" to ");
     let Some((Ok(min_ms), Ok(max_ms))) = allowed.map(|(min, max)| (min.parse(), max.parse())) else {
         return false;
     };
@@ -121,18 +121,24 @@ fn clamp(request: &mut CreateRequest, refused: &Details) -> bool {
 mod tests {
     use super::*;
 
-    fn refusal(field: &str, allowed: &str) -> Details {
-        let facts = [("field", field), ("allowed", allowed)];
-        let metadata = facts.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
+    fn out_of_range_details(field: &str, allowed: &str) -> Details {
+        let pairs = [("field", field), ("allowed", allowed)];
+        let metadata = pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
         Details { metadata, ..Details::default() }
     }
 
     #[test]
-    fn what_a_refusal_allows_is_asked_for_next() {
+    fn clamps_timeouts_to_range_in_error() {
         let mut request =
             CreateRequest { idle_timeout_ms: 5, absolute_timeout_ms: 9_000, ..Default::default() };
-        assert!(clamp(&mut request, &refusal("idle_timeout_ms", "1000 to 3600000")));
-        assert!(clamp(&mut request, &refusal("absolute_timeout_ms", "1000 to 8000")));
+        assert!(clamp_rejected_timeout(
+            &mut request,
+            &out_of_range_details("idle_timeout_ms", "1000 to 3600000")
+        ));
+        assert!(clamp_rejected_timeout(
+            &mut request,
+            &out_of_range_details("absolute_timeout_ms", "1000 to 8000")
+        ));
         assert_eq!((request.idle_timeout_ms, request.absolute_timeout_ms), (1_000, 8_000));
         let before = request.clone();
         for (field, allowed) in [
@@ -140,7 +146,10 @@ mod tests {
             ("absolute_timeout_ms", "shorter"),
             ("namespace", "1 to 64"),
         ] {
-            assert!(!clamp(&mut request, &refusal(field, allowed)), "{field} {allowed}");
+            assert!(
+                !clamp_rejected_timeout(&mut request, &out_of_range_details(field, allowed)),
+                "{field} {allowed}"
+            );
         }
         assert_eq!(request, before);
     }

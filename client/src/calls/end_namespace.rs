@@ -4,15 +4,15 @@ use std::future::IntoFuture;
 
 use sojourn_proto::directory::v1::EndNamespaceRequest;
 
-use super::wait::receipt_settings;
-use super::write::{send_by_await, write_settings};
+use super::builder_macros::{send_by_await, write_settings};
+use super::region_wait::receipt_settings;
 use crate::cache::ReadCache;
 use crate::client::Client;
-use crate::directory::Directory;
+use crate::directory::DirectoryRpcClient;
 use crate::error::Error;
 use crate::model::{LoggedOut, Receipt};
 
-/// A request that revokes every session in a namespace. Created by [`Client::end_namespace`].
+/// A request that revokes every session in a namespace. Created by [`Client::revoke_namespace`].
 #[must_use = "a request does nothing until it is awaited"]
 pub struct EndNamespaceCall<'c> {
     client: &'c Client,
@@ -32,10 +32,10 @@ impl<'c> EndNamespaceCall<'c> {
     }
 
     async fn send(mut self) -> Result<LoggedOut, Error> {
-        let settings = self.prepare().awaiting_regions(self.request.wait.is_some());
-        let _ending = self.client.cache().map(ReadCache::ending);
-        let call = |mut node: Directory, request| async move { node.end_namespace(request).await };
-        let answer = self.client.ask_any(self.request, settings, call).await?;
-        Ok(LoggedOut { replica_id: answer.replica_id, receipt: Receipt::from_wire(answer.receipt) })
+        let settings = self.prepare().with_region_wait(self.request.wait.is_some());
+        let _ending = self.client.cache().map(ReadCache::begin_logout);
+        let rpc = |mut node: DirectoryRpcClient, request| async move { node.end_namespace(request).await };
+        let response = self.client.send_directory_request(self.request, settings, rpc).await?;
+        Ok(LoggedOut { replica_id: response.replica_id, receipt: Receipt::from_wire(response.receipt) })
     }
 }

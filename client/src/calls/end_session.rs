@@ -5,11 +5,11 @@ use std::future::IntoFuture;
 use bytes::Bytes;
 use sojourn_proto::directory::v1::EndSessionRequest;
 
-use super::wait::receipt_settings;
-use super::write::{send_by_await, write_settings};
+use super::builder_macros::{send_by_await, write_settings};
+use super::region_wait::receipt_settings;
 use crate::cache::ReadCache;
 use crate::client::Client;
-use crate::directory::Directory;
+use crate::directory::DirectoryRpcClient;
 use crate::error::Error;
 use crate::model::Receipt;
 
@@ -44,9 +44,9 @@ impl<'c> EndSessionCall<'c> {
     }
 
     async fn send(mut self) -> Result<Receipt, Error> {
-        let settings = self.prepare().awaiting_regions(self.request.wait.is_some());
-        let _ending = self.client.cache().map(ReadCache::ending);
-        let call = |mut node: Directory, request| async move { node.end_session(request).await };
-        Ok(Receipt::from_wire(self.client.ask_any(self.request, settings, call).await?.receipt))
+        let settings = self.prepare().with_region_wait(self.request.wait.is_some());
+        let _ending = self.client.cache().map(ReadCache::begin_logout);
+        let rpc = |mut node: DirectoryRpcClient, request| async move { node.end_session(request).await };
+        Ok(Receipt::from_wire(self.client.send_directory_request(self.request, settings, rpc).await?.receipt))
     }
 }

@@ -6,13 +6,13 @@ use sojourn_proto::session::v1::pipeline_call::Call;
 use sojourn_proto::session::v1::pipeline_reply::Reply;
 use sojourn_proto::session::v1::{Consistency, GetRequest, GetResponse};
 
-use super::unexpected;
-use super::write::{read_settings, send_by_await};
-use crate::cache::Key;
+use super::builder_macros::{read_settings, send_by_await};
+use super::unexpected_response;
+use crate::cache::CacheKey;
 use crate::client::Client;
 use crate::error::Error;
 use crate::model::{CausalToken, Read, Session, SessionId};
-use crate::routing::Place;
+use crate::routing::RouteTarget;
 use crate::runtime;
 
 /// A request that reads a session. Created by [`Client::get`].
@@ -28,7 +28,8 @@ send_by_await!(GetCall, Read);
 
 impl<'c> GetCall<'c> {
     pub(crate) fn new(client: &'c Client, namespace: &str, id: &SessionId) -> Self {
-        let (namespace, session_id) = (namespace.to_owned(), id.reveal().to_owned());
+        let namespace = namespace.to_owned();
+        let session_id = id.reveal().to_owned();
         Self { client, request: GetRequest { namespace, session_id, options: None }, timeout_ms: None }
     }
 
@@ -40,14 +41,14 @@ impl<'c> GetCall<'c> {
 
     /// Serves the read from the cache if possible, and otherwise from a node.
     async fn send(self) -> Result<Read, Error> {
-        let Some(cache) = self.client.cache() else { return self.ask().await };
-        let key = Key::of(&self.request.namespace, &self.request.session_id);
+        let Some(cache) = self.client.cache() else { return self.read_from_node().await };
+        let key = CacheKey::new(&self.request.namespace, &self.request.session_id);
         let options = self.request.options.as_ref();
-        let shown = options.map(|options| options.causal_token.clone()).unwrap_or_default();
-        let one = options.is_none_or(|options| {
+        let request_token = options.map(|options| options.causal_token.clone()).unwrap_or_default();
+        let is_local_one = options.is_none_or(|options| {
             matches!(options.consistency(), Consistency::Unspecified | Consistency::LocalOne)
         });
-        let bounded = options.is_some_and(|options| {
+        let bypasses_cache = options.is_some_and(|options| {
             options.touch
                 || options.report_revocations_staleness
                 || options.revocations_staleness_ms_max.is_some()
@@ -55,51 +56,52 @@ impl<'c> GetCall<'c> {
                 || options.login_level_min > 0
                 || options.login_age_ms_max.is_some()
         });
-        if bounded {
-            return self.ask().await;
+        if bypasses_cache {
+            return self.read_from_node().await;
         }
         // A read at a higher consistency level is never served from the cache, but its result is still
         // cached.
-        if let Some(read) = one.then(|| cache.get(&key, &shown)).flatten() {
+        if let Some(read) = is_local_one.then(|| cache.get(&key, &request_token)).flatten() {
             return Ok(read);
         }
-        let (clock, ticket) = (self.client.nodes_clock(), cache.begin(key));
-        let outcome = self.ask().await;
+        let clock = self.client.cluster_clock();
+        let pending = cache.begin_read(key);
+        let outcome = self.read_from_node().await;
         match &outcome {
-            Ok(read) => cache.fill(ticket, shown, read, clock),
-            Err(error) if error.is_gone() => cache.forget(&key),
+            Ok(read) => cache.finish_read(pending, request_token, read, clock),
+            Err(error) if error.is_gone() => cache.invalidate(&key),
             Err(_) => {}
         }
         outcome
     }
 
-    async fn ask(self) -> Result<Read, Error> {
+    async fn read_from_node(self) -> Result<Read, Error> {
         let settings = self.prepare();
-        let place = Place::of(&self.request.namespace, &self.request.session_id);
-        let sent = runtime::now();
-        let wanted = self.wanted();
-        match self.client.call(place, Call::Get(self.request), settings).await? {
+        let place = RouteTarget::for_session(&self.request.namespace, &self.request.session_id);
+        let sent_at = runtime::now();
+        let wanted = self.selected_attributes();
+        match self.client.send_request(place, Call::Get(self.request), settings).await? {
             Reply::Get(response) => {
-                self.client.nodes_clock().set(response.answered_at_ms, sent);
-                read(response, &wanted)
+                self.client.cluster_clock().sync(response.answered_at_ms, sent_at);
+                read_from_response(response, &wanted)
             }
-            _ => unexpected("Get"),
+            _ => unexpected_response("Get"),
         }
     }
 }
 
 /// Converts a `Get` response into a `Read`. A response without a session is a protocol error, never an empty
 /// session.
-pub(super) fn read(response: GetResponse, attributes: &[String]) -> Result<Read, Error> {
-    let figures = response.revocations_staleness.into_iter();
+pub(super) fn read_from_response(response: GetResponse, attributes: &[String]) -> Result<Read, Error> {
+    let lags = response.revocations_staleness.into_iter();
     let session = response.session.ok_or_else(|| Error::protocol("the Get response has no session"))?;
     let mut session = Session::from_wire(session);
-    session.keep_only(attributes);
+    session.retain_only_attributes(attributes);
     Ok(Read {
         session,
         token: CausalToken::from_bytes(response.causal_token),
         replica_id: response.replica_id,
         id_replaced: response.id_replaced,
-        revocations_staleness_ms: figures.map(|figure| (figure.region, figure.staleness_ms)).collect(),
+        revocations_staleness_ms: lags.map(|lag| (lag.region, lag.staleness_ms)).collect(),
     })
 }

@@ -1,19 +1,19 @@
 //! Request builders. Each builder sends its request when it is awaited.
 
 mod batch_get;
+mod builder_macros;
 mod create;
 mod end_all_sessions;
 mod end_namespace;
 mod end_session;
 mod get;
 mod receipt;
+mod region_wait;
 mod revoke;
 mod rotate;
 mod set_policy;
 mod touch;
 mod update;
-mod wait;
-mod write;
 
 pub use batch_get::BatchGetCall;
 pub use create::CreateCall;
@@ -30,6 +30,6 @@ pub use update::UpdateCall;
 
 use crate::error::Error;
 
-fn unexpected<T>(call: &str) -> Result<T, Error> {
-    Err(Error::protocol(format!("wrong response type for a {call} request")))
+fn unexpected_response<T>(request_name: &str) -> Result<T, Error> {
+    Err(Error::protocol(format!("wrong response type for a {request_name} request")))
 }

@@ -7,14 +7,14 @@ use sojourn_proto::session::v1::ReceiptRequest;
 use sojourn_proto::session::v1::pipeline_call::Call;
 use sojourn_proto::session::v1::pipeline_reply::Reply;
 
-use super::unexpected;
-use super::wait::receipt_settings;
-use super::write::{send_by_await, timeout_setting};
+use super::builder_macros::{send_by_await, timeout_setting};
+use super::region_wait::receipt_settings;
+use super::unexpected_response;
 use crate::client::Client;
-use crate::directory::Directory;
+use crate::directory::DirectoryRpcClient;
 use crate::error::Error;
 use crate::model::{CausalToken, Receipt, SessionId};
-use crate::routing::Place;
+use crate::routing::RouteTarget;
 
 /// A request for the receipt of a revocation. Created by [`Client::receipt`].
 #[must_use = "a request does nothing until it is awaited"]
@@ -30,17 +30,18 @@ send_by_await!(ReceiptCall, Receipt);
 
 impl<'c> ReceiptCall<'c> {
     pub(crate) fn new(client: &'c Client, namespace: &str, id: &SessionId, token: &CausalToken) -> Self {
-        let (namespace, session_id) = (namespace.to_owned(), id.reveal().to_owned());
+        let namespace = namespace.to_owned();
+        let session_id = id.reveal().to_owned();
         let request = ReceiptRequest { namespace, session_id, token: token.to_wire(), wait: None };
         Self { client, request, timeout_ms: None }
     }
 
     async fn send(self) -> Result<Receipt, Error> {
-        let settings = self.client.settings(self.timeout_ms, self.request.wait.is_some());
-        let place = Place::of(&self.request.namespace, &self.request.session_id);
-        match self.client.call(place, Call::Receipt(self.request), settings).await? {
+        let settings = self.client.request_settings(self.timeout_ms, self.request.wait.is_some());
+        let place = RouteTarget::for_session(&self.request.namespace, &self.request.session_id);
+        match self.client.send_request(place, Call::Receipt(self.request), settings).await? {
             Reply::Receipt(response) => Ok(Receipt::from_wire(response.receipt)),
-            _ => unexpected("Receipt"),
+            _ => unexpected_response("Receipt"),
         }
     }
 }
@@ -65,8 +66,8 @@ impl<'c> PrincipalReceiptCall<'c> {
     }
 
     async fn send(self) -> Result<Receipt, Error> {
-        let settings = self.client.settings(self.timeout_ms, self.request.wait.is_some());
-        let call = |mut node: Directory, request| async move { node.receipt(request).await };
-        Ok(Receipt::from_wire(self.client.ask_any(self.request, settings, call).await?.receipt))
+        let settings = self.client.request_settings(self.timeout_ms, self.request.wait.is_some());
+        let rpc = |mut node: DirectoryRpcClient, request| async move { node.receipt(request).await };
+        Ok(Receipt::from_wire(self.client.send_directory_request(self.request, settings, rpc).await?.receipt))
     }
 }

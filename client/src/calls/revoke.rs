@@ -6,13 +6,13 @@ use sojourn_proto::session::v1::RevokeRequest;
 use sojourn_proto::session::v1::pipeline_call::Call;
 use sojourn_proto::session::v1::pipeline_reply::Reply;
 
-use super::unexpected;
-use super::wait::receipt_settings;
-use super::write::{send_by_await, write_settings};
+use super::builder_macros::{send_by_await, write_settings};
+use super::region_wait::receipt_settings;
+use super::unexpected_response;
 use crate::client::Client;
 use crate::error::Error;
 use crate::model::{CausalToken, Receipt, Revoked, SessionId};
-use crate::routing::Place;
+use crate::routing::RouteTarget;
 
 /// A request that revokes a session. Created by [`Client::revoke`].
 #[must_use = "a request does nothing until it is awaited"]
@@ -38,10 +38,10 @@ impl<'c> RevokeCall<'c> {
     }
 
     async fn send(mut self) -> Result<Revoked, Error> {
-        let settings = self.prepare().awaiting_regions(self.request.wait.is_some());
-        let _writing = self.client.writing(&self.request.namespace, &self.request.session_id);
-        let place = Place::of(&self.request.namespace, &self.request.session_id);
-        match self.client.call(place, Call::Revoke(self.request), settings).await? {
+        let settings = self.prepare().with_region_wait(self.request.wait.is_some());
+        let _writing = self.client.cache_write_guard(&self.request.namespace, &self.request.session_id);
+        let place = RouteTarget::for_session(&self.request.namespace, &self.request.session_id);
+        match self.client.send_request(place, Call::Revoke(self.request), settings).await? {
             Reply::Revoke(response) => Ok(Revoked {
                 revoked_at_ms: response.revoked_at_ms,
                 reason: response.reason,
@@ -49,7 +49,7 @@ impl<'c> RevokeCall<'c> {
                 replica_id: response.replica_id,
                 receipt: Receipt::from_wire(response.receipt),
             }),
-            _ => unexpected("Revoke"),
+            _ => unexpected_response("Revoke"),
         }
     }
 }

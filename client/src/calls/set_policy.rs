@@ -4,9 +4,9 @@ use std::future::IntoFuture;
 
 use sojourn_proto::directory::v1::{Policy, SetPolicyRequest};
 
-use super::write::{send_by_await, write_settings};
+use super::builder_macros::{send_by_await, write_settings};
 use crate::client::Client;
-use crate::directory::Directory;
+use crate::directory::DirectoryRpcClient;
 use crate::error::Error;
 
 /// A request that replaces a namespace's policy. Created by [`Client::set_policy`].
@@ -36,7 +36,7 @@ impl<'c> SetPolicyCall<'c> {
 
     async fn send(mut self) -> Result<Policy, Error> {
         let settings = self.prepare();
-        let call = |mut node: Directory, request| async move { node.set_policy(request).await };
-        Ok(self.client.ask_any(self.request, settings, call).await?.policy.unwrap_or_default())
+        let rpc = |mut node: DirectoryRpcClient, request| async move { node.set_policy(request).await };
+        Ok(self.client.send_directory_request(self.request, settings, rpc).await?.policy.unwrap_or_default())
     }
 }

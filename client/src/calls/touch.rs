@@ -6,12 +6,12 @@ use sojourn_proto::session::v1::pipeline_call::Call;
 use sojourn_proto::session::v1::pipeline_reply::Reply;
 use sojourn_proto::session::v1::{TouchRequest, TouchResponse};
 
-use super::unexpected;
-use super::write::{send_by_await, write_settings};
+use super::builder_macros::{send_by_await, write_settings};
+use super::unexpected_response;
 use crate::client::Client;
 use crate::error::Error;
 use crate::model::{CausalToken, SessionId, Touched};
-use crate::routing::Place;
+use crate::routing::RouteTarget;
 
 /// A request that extends a session's idle timeout. Created by [`Client::touch`].
 #[must_use = "a request does nothing until it is awaited"]
@@ -26,7 +26,8 @@ send_by_await!(TouchCall, Touched);
 
 impl<'c> TouchCall<'c> {
     pub(crate) fn new(client: &'c Client, namespace: &str, id: &SessionId) -> Self {
-        let (namespace, session_id) = (namespace.to_owned(), id.reveal().to_owned());
+        let namespace = namespace.to_owned();
+        let session_id = id.reveal().to_owned();
         let request = TouchRequest { namespace, session_id, ..TouchRequest::default() };
         Self { client, request, timeout_ms: None }
     }
@@ -39,7 +40,7 @@ impl<'c> TouchCall<'c> {
     }
 
     async fn send(self) -> Result<Touched, Error> {
-        let response = self.respond().await?;
+        let response = self.send_raw().await?;
         Ok(Touched {
             expires_at_ms: response.expires_at_ms,
             token: CausalToken::from_bytes(response.causal_token),
@@ -48,13 +49,13 @@ impl<'c> TouchCall<'c> {
     }
 
     /// Sends the request and returns the node's protobuf response.
-    pub(crate) async fn respond(mut self) -> Result<TouchResponse, Error> {
+    pub(crate) async fn send_raw(mut self) -> Result<TouchResponse, Error> {
         let settings = self.prepare();
-        let _writing = self.client.writing(&self.request.namespace, &self.request.session_id);
-        let place = Place::of(&self.request.namespace, &self.request.session_id);
-        match self.client.call(place, Call::Touch(self.request), settings).await? {
+        let _writing = self.client.cache_write_guard(&self.request.namespace, &self.request.session_id);
+        let place = RouteTarget::for_session(&self.request.namespace, &self.request.session_id);
+        match self.client.send_request(place, Call::Touch(self.request), settings).await? {
             Reply::Touch(response) => Ok(response),
-            _ => unexpected("Touch"),
+            _ => unexpected_response("Touch"),
         }
     }
 }

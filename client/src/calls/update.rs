@@ -6,12 +6,12 @@ use sojourn_proto::session::v1::pipeline_call::Call;
 use sojourn_proto::session::v1::pipeline_reply::Reply;
 use sojourn_proto::session::v1::{Expectation, UpdateRequest, UpdateResponse};
 
-use super::unexpected;
-use super::write::{send_by_await, write_settings};
+use super::builder_macros::{send_by_await, write_settings};
+use super::unexpected_response;
 use crate::client::Client;
 use crate::error::Error;
 use crate::model::{CausalToken, Changes, Session, SessionId, Updated, Value};
-use crate::routing::Place;
+use crate::routing::RouteTarget;
 
 /// A request that updates a session. Created by [`Client::update`].
 #[must_use = "a request does nothing until it is awaited"]
@@ -86,7 +86,7 @@ impl<'c> UpdateCall<'c> {
     }
 
     async fn send(self) -> Result<Updated, Error> {
-        let response = self.respond().await?;
+        let response = self.send_raw().await?;
         Ok(Updated {
             session: response.session.map(Session::from_wire),
             token: CausalToken::from_bytes(response.causal_token),
@@ -95,13 +95,13 @@ impl<'c> UpdateCall<'c> {
     }
 
     /// Sends the request and returns the node's protobuf response.
-    pub(crate) async fn respond(mut self) -> Result<UpdateResponse, Error> {
+    pub(crate) async fn send_raw(mut self) -> Result<UpdateResponse, Error> {
         let settings = self.prepare();
-        let _writing = self.client.writing(&self.request.namespace, &self.request.session_id);
-        let place = Place::of(&self.request.namespace, &self.request.session_id);
-        match self.client.call(place, Call::Update(self.request), settings).await? {
+        let _writing = self.client.cache_write_guard(&self.request.namespace, &self.request.session_id);
+        let place = RouteTarget::for_session(&self.request.namespace, &self.request.session_id);
+        match self.client.send_request(place, Call::Update(self.request), settings).await? {
             Reply::Update(response) => Ok(response),
-            _ => unexpected("Update"),
+            _ => unexpected_response("Update"),
         }
     }
 }

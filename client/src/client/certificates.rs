@@ -4,12 +4,12 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use super::{Client, Inner};
+use super::{Client, ClientInner};
 use crate::config::{ConfigError, TlsConfig};
 use crate::runtime;
 
 /// How often the certificate files are checked for changes.
-const LOOK_EVERY: Duration = Duration::from_secs(10);
+const RELOAD_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 impl Client {
     /// Replaces the TLS certificates for new connections, in this client and all its clones. Open connections
@@ -18,7 +18,7 @@ impl Client {
     /// # Errors
     /// Fails if a certificate or the key is invalid. The previous certificates then stay in use.
     pub fn renew_tls(&self, tls: &TlsConfig) -> Result<(), ConfigError> {
-        self.inner.dialer.renew(tls)
+        self.inner.dialer.reload_credentials(tls)
     }
 
     /// Checks these files every ten seconds and reloads them when they change, until the client is dropped.
@@ -35,25 +35,29 @@ impl Client {
     pub fn follow_tls_files(&self, ca: &Path, cert: &Path, key: &Path) {
         let files = [ca, cert, key].map(Path::to_owned);
         let in_use = self.inner.config.tls.clone();
-        runtime::spawn(follow(Arc::downgrade(&self.inner), files, in_use));
+        runtime::spawn(reload_tls_on_change(Arc::downgrade(&self.inner), files, in_use));
     }
 }
 
-async fn follow(client: Weak<Inner>, [ca, cert, key]: [PathBuf; 3], mut seen: TlsConfig) {
+async fn reload_tls_on_change(
+    client: Weak<ClientInner>,
+    [ca, cert, key]: [PathBuf; 3],
+    mut last_loaded: TlsConfig,
+) {
     while let Some(inner) = client.upgrade() {
         // Blocking reads are acceptable here, because these are small local files.
         let read = TlsConfig::from_files(&ca, &cert, &key);
-        let changed = read.as_ref().map_or(true, |now| *now != seen);
+        let changed = read.as_ref().map_or(true, |loaded| *loaded != last_loaded);
         if changed
-            && let Err(error) = read.and_then(|now| {
-                seen = now;
-                inner.dialer.renew(&seen)
+            && let Err(error) = read.and_then(|loaded| {
+                last_loaded = loaded;
+                inner.dialer.reload_credentials(&last_loaded)
             })
         {
             tracing::warn!(%error, "failed to reload TLS certificates; keeping the previous ones");
         }
         // Release the client before sleeping, so that this task does not keep it alive.
         drop(inner);
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(RELOAD_CHECK_INTERVAL).await;
     }
 }

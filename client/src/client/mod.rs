@@ -2,9 +2,9 @@
 
 mod attempt;
 mod certificates;
-mod feed;
-mod follow;
+mod layout_watch;
 mod node;
+mod node_selection;
 mod routes;
 
 use std::fmt;
@@ -23,17 +23,17 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 use tonic::transport::Channel;
 
-use crate::cache::{Key, ReadCache, Writing};
+use crate::cache::{CacheKey, CacheWriteGuard, ReadCache};
 use crate::calls::{
     BatchGetCall, CreateCall, GetCall, PrincipalReceiptCall, ReceiptCall, RevokeCall, RotateCall, TouchCall,
     UpdateCall,
 };
-use crate::clock::NodesClock;
+use crate::clock::ClusterClock;
 use crate::config::ClientConfig;
 use crate::error::Error;
 use crate::model::{CausalToken, Changes, SessionId};
-use crate::next_node::Pauses;
-use crate::routing::Place;
+use crate::retry::Backoff;
+use crate::routing::RouteTarget;
 use crate::runtime::{self, Environment};
 use crate::transport::Dialer;
 use crate::watch::WatchCall;
@@ -44,41 +44,45 @@ use routes::Routes;
 /// Clones are cheap and share the same connections. Dropping the last clone closes them.
 #[derive(Clone)]
 pub struct Client {
-    pub(crate) inner: Arc<Inner>,
+    pub(crate) inner: Arc<ClientInner>,
 }
 
 /// The state shared by all clones of a `Client`.
-pub(crate) struct Inner {
+pub(crate) struct ClientInner {
     pub(crate) config: ClientConfig,
     cache: Option<ReadCache>,
-    nodes_clock: NodesClock,
+    cluster_clock: ClusterClock,
     environment: Environment,
     dialer: Dialer,
     pub(crate) region: String,
     routes: RwLock<Arc<Routes>>,
     /// Spreads requests over equally preferred nodes. It starts at a random value, so that clients start at
     /// different nodes.
-    spread: AtomicUsize,
-    started: Instant,
+    round_robin_counter: AtomicUsize,
+    started_at: Instant,
     /// Stops the layout watch task when the last clone of the client is dropped.
-    _alive: oneshot::Sender<()>,
+    _shutdown_tx: oneshot::Sender<()>,
 }
 
 /// The deadline of one request, and the properties that decide how its attempts are timed and hedged.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Settings {
+pub(crate) struct RequestSettings {
     pub(crate) deadline: Instant,
     /// True if the node may have to wait for other replicas. `attempt_timeout_ms` then does not apply.
-    pub(crate) waits: bool,
+    pub(crate) waits_for_replicas: bool,
     /// True if the request does not require replicas in other regions. Only such requests are hedged.
-    pub(crate) is_local: bool,
+    pub(crate) is_region_local: bool,
 }
 
-impl Settings {
+impl RequestSettings {
     /// Adjusts the settings for a request that waits for regions to apply a revocation, if
     /// `waits_for_regions` is true.
-    pub(crate) fn awaiting_regions(self, is_asked: bool) -> Self {
-        Self { waits: self.waits || is_asked, is_local: self.is_local && !is_asked, ..self }
+    pub(crate) fn with_region_wait(self, waits_for_regions: bool) -> Self {
+        Self {
+            waits_for_replicas: self.waits_for_replicas || waits_for_regions,
+            is_region_local: self.is_region_local && !waits_for_regions,
+            ..self
+        }
     }
 }
 
@@ -99,23 +103,23 @@ impl Client {
     pub async fn connect_with(config: ClientConfig, environment: Environment) -> Result<Self, Error> {
         config.validate()?;
         let dialer = Dialer::new(&config, environment.connector.clone())?;
-        let seen = follow::first_layout(&config, &environment, &dialer).await?;
-        let routes = Routes::new(&seen.layout, &seen.region, &Routes::default(), &dialer, &config);
-        let (alive, ended) = oneshot::channel();
-        let inner = Arc::new(Inner {
-            spread: AtomicUsize::new(usize::from(environment.random_key()[0])),
+        let bootstrap = layout_watch::fetch_initial_layout(&config, &environment, &dialer).await?;
+        let routes = Routes::new(&bootstrap.layout, &bootstrap.region, &Routes::default(), &dialer, &config);
+        let (shutdown_tx, shutdown_rx) = oneshot::channel();
+        let inner = Arc::new(ClientInner {
+            round_robin_counter: AtomicUsize::new(usize::from(environment.random_key()[0])),
             cache: config.read_cache.clone().map(ReadCache::new),
-            nodes_clock: NodesClock::new(),
+            cluster_clock: ClusterClock::new(),
             config,
             environment,
             dialer,
-            region: seen.region,
+            region: bootstrap.region,
             routes: RwLock::new(Arc::new(routes)),
-            started: runtime::now(),
-            _alive: alive,
+            started_at: runtime::now(),
+            _shutdown_tx: shutdown_tx,
         });
         // The task holds only a weak reference, so that it does not keep the client alive.
-        runtime::spawn(follow::layout(Arc::downgrade(&inner), ended));
+        runtime::spawn(layout_watch::watch_layout_until_shutdown(Arc::downgrade(&inner), shutdown_rx));
         Ok(Self { inner })
     }
 
@@ -137,7 +141,7 @@ impl Client {
     /// A plain `get` does **not** extend the idle timeout, so a session that is only read expires even while
     /// its user is active. Use [`GetCall::touch`] or [`Client::touch`] to keep it alive.
     ///
-    /// Fails with [`Error::NotFound`] if the session is unknown or expired, and with [`Error::Revoked`] if it
+    /// Fails with [`Error::NotFound`] if the session is unknown or expired, and with [`Error::RevokeResult`] if it
     /// was revoked.
     pub fn get(&self, namespace: &str, id: &SessionId) -> GetCall<'_> {
         GetCall::new(self, namespace, id)
@@ -195,8 +199,8 @@ impl Client {
         ReceiptCall::new(self, namespace, id, token)
     }
 
-    /// Like [`Client::receipt`], but for [`Client::end_session`], [`Client::end_all_sessions`] and
-    /// [`Client::end_namespace`].
+    /// Like [`Client::receipt`], but for [`Client::end_session`], [`Client::revoke_all_sessions`] and
+    /// [`Client::revoke_namespace`].
     pub fn principal_receipt(&self, token: &CausalToken) -> PrincipalReceiptCall<'_> {
         PrincipalReceiptCall::new(self, token)
     }
@@ -227,21 +231,33 @@ impl Client {
         WatchCall::new(self, namespace)
     }
 
-    pub(crate) fn prepare_read(&self, timeout_ms: Option<u32>, options: Option<&ReadOptions>) -> Settings {
+    pub(crate) fn prepare_read(
+        &self,
+        timeout_ms: Option<u32>,
+        options: Option<&ReadOptions>,
+    ) -> RequestSettings {
         let level = options.map_or(Consistency::Unspecified, ReadOptions::consistency);
-        let waits = options.is_some_and(|options| waits(level, &options.causal_token));
-        Settings { is_local: is_local(level), ..self.settings(timeout_ms, waits) }
+        let waits = options.is_some_and(|options| must_wait_for_replicas(level, &options.causal_token));
+        RequestSettings {
+            is_region_local: is_region_local(level),
+            ..self.request_settings(timeout_ms, waits)
+        }
     }
 
     /// Returns the settings for a write. Adds a random idempotency key if there is none, so that a retry at
     /// the same node is not applied twice.
-    pub(crate) fn prepare_write(&self, timeout_ms: Option<u32>, options: &mut WriteOptions) -> Settings {
+    pub(crate) fn prepare_write(
+        &self,
+        timeout_ms: Option<u32>,
+        options: &mut WriteOptions,
+    ) -> RequestSettings {
         if options.idempotency_key.is_empty() {
             options.idempotency_key = Bytes::copy_from_slice(&self.inner.environment.random_key());
         }
         let level = options.consistency();
-        let settings = self.settings(timeout_ms, waits(level, &options.causal_token));
-        Settings { is_local: is_local(level), ..settings }
+        let settings =
+            self.request_settings(timeout_ms, must_wait_for_replicas(level, &options.causal_token));
+        RequestSettings { is_region_local: is_region_local(level), ..settings }
     }
 
     pub(crate) fn cache(&self) -> Option<&ReadCache> {
@@ -250,8 +266,12 @@ impl Client {
 
     /// Returns a token service client for each node, in order of preference.
     #[cfg(feature = "tokens")]
-    pub(crate) fn tokens_anywhere(&self) -> Vec<TokenServiceClient<Channel>> {
-        self.inner.channels(Place::Anywhere).into_iter().map(TokenServiceClient::new).collect()
+    pub(crate) fn token_clients(&self) -> Vec<TokenServiceClient<Channel>> {
+        self.inner
+            .channels_by_preference(RouteTarget::AnyNode)
+            .into_iter()
+            .map(TokenServiceClient::new)
+            .collect()
     }
 
     #[cfg(feature = "tokens")]
@@ -266,67 +286,74 @@ impl Client {
     }
 
     /// Returns the estimate of the cluster's clock, which session timestamps must be compared with.
-    pub(crate) fn nodes_clock(&self) -> &NodesClock {
-        &self.inner.nodes_clock
+    pub(crate) fn cluster_clock(&self) -> &ClusterClock {
+        &self.inner.cluster_clock
     }
 
     /// Invalidates a session in the read cache, if the cache is enabled. Hold the returned guard until the
     /// write completes.
-    pub(crate) fn writing(&self, namespace: &str, id: &str) -> Option<Writing<'_>> {
-        self.cache().map(|cache| cache.writing(Key::of(namespace, id)))
+    pub(crate) fn cache_write_guard(&self, namespace: &str, id: &str) -> Option<CacheWriteGuard<'_>> {
+        self.cache().map(|cache| cache.begin_write(CacheKey::new(namespace, id)))
     }
 
-    pub(crate) fn settings(&self, timeout_ms: Option<u32>, waits: bool) -> Settings {
+    pub(crate) fn request_settings(
+        &self,
+        timeout_ms: Option<u32>,
+        waits_for_replicas: bool,
+    ) -> RequestSettings {
         let timeout_ms = timeout_ms.unwrap_or(self.inner.config.request_timeout_ms).max(1);
         let deadline = runtime::now() + Duration::from_millis(timeout_ms.into());
-        Settings { deadline, waits, is_local: false }
+        RequestSettings { deadline, waits_for_replicas, is_region_local: false }
     }
 }
 
-fn is_local(level: Consistency) -> bool {
+fn is_region_local(level: Consistency) -> bool {
     !matches!(level, Consistency::EachQuorum | Consistency::All)
 }
 
-fn waits(level: Consistency, token: &Bytes) -> bool {
+fn must_wait_for_replicas(level: Consistency, token: &Bytes) -> bool {
     !token.is_empty() || !matches!(level, Consistency::Unspecified | Consistency::LocalOne)
 }
 
-impl Inner {
+impl ClientInner {
     fn routes(&self) -> Arc<Routes> {
         self.routes.read().clone()
     }
 
     /// Returns a cluster service client for the node at `address`, even if that node is not in the layout.
-    pub(crate) fn cluster_at(&self, address: &str) -> ClusterServiceClient<Channel> {
+    pub(crate) fn cluster_client_at(&self, address: &str) -> ClusterServiceClient<Channel> {
         let routes = self.routes();
         let known = routes.nodes.iter().find(|node| node.identity.address == address);
         let channel = match known.and_then(|node| node.channel()) {
             Some(channel) => channel,
             None => self.dialer.channel(address, None),
         };
-        self.cluster_over(channel)
+        self.cluster_client_from_channel(channel)
     }
 
-    fn cluster_over(&self, channel: Channel) -> ClusterServiceClient<Channel> {
+    fn cluster_client_from_channel(&self, channel: Channel) -> ClusterServiceClient<Channel> {
         ClusterServiceClient::new(channel).max_decoding_message_size(self.config.message_bytes_max)
     }
 
     /// Returns a cluster service client for each node, in order of preference.
-    pub(crate) fn cluster_anywhere(&self) -> Vec<ClusterServiceClient<Channel>> {
-        self.channels(Place::Anywhere).into_iter().map(|it| self.cluster_over(it)).collect()
+    pub(crate) fn cluster_clients(&self) -> Vec<ClusterServiceClient<Channel>> {
+        self.channels_by_preference(RouteTarget::AnyNode)
+            .into_iter()
+            .map(|channel| self.cluster_client_from_channel(channel))
+            .collect()
     }
 
     /// Returns a directory service client for each node, in order of preference.
-    pub(crate) fn directory_anywhere(&self) -> Vec<DirectoryServiceClient<Channel>> {
+    pub(crate) fn directory_clients(&self) -> Vec<DirectoryServiceClient<Channel>> {
         let bytes_max = self.config.message_bytes_max;
-        let client = |it| DirectoryServiceClient::new(it).max_decoding_message_size(bytes_max);
-        self.channels(Place::Anywhere).into_iter().map(client).collect()
+        let client = |channel| DirectoryServiceClient::new(channel).max_decoding_message_size(bytes_max);
+        self.channels_by_preference(RouteTarget::AnyNode).into_iter().map(client).collect()
     }
 
     /// Returns a channel to each node for unary requests, in order of preference for `target`.
-    fn channels(&self, place: Place) -> Vec<Channel> {
+    fn channels_by_preference(&self, target: RouteTarget) -> Vec<Channel> {
         let routes = self.routes();
-        let order = routes.table.order(place, self.next_spread());
+        let order = routes.table.nodes_by_preference(target, self.next_round_robin_offset());
         order.filter_map(|index| routes.nodes.get(index)?.channel()).collect()
     }
 
@@ -334,17 +361,17 @@ impl Inner {
         *self.routes.write() = Arc::new(routes);
     }
 
-    fn next_spread(&self) -> usize {
-        self.spread.fetch_add(1, Ordering::Relaxed)
+    fn next_round_robin_offset(&self) -> usize {
+        self.round_robin_counter.fetch_add(1, Ordering::Relaxed)
     }
 
     /// Returns the configured retry backoff, capped at `max_ms` milliseconds.
-    pub(crate) fn pauses(&self, max_ms: u32) -> Pauses<'_> {
-        Pauses::new(&self.config, max_ms, &self.environment)
+    pub(crate) fn backoff(&self, max_ms: u32) -> Backoff<'_> {
+        Backoff::new(&self.config, max_ms, &self.environment)
     }
 
-    fn since_start(&self) -> Duration {
-        runtime::now().saturating_duration_since(self.started)
+    fn uptime(&self) -> Duration {
+        runtime::now().saturating_duration_since(self.started_at)
     }
 }
 

@@ -5,16 +5,16 @@ use std::sync::Arc;
 
 use sojourn_proto::cluster::v1::Layout;
 
-use super::node::Node;
+use super::node::NodePool;
 use crate::config::ClientConfig;
-use crate::routing::{Place, Table};
+use crate::routing::{RouteTarget, RoutingTable};
 use crate::transport::Dialer;
 
 /// A routing table and its nodes' connection pools. `nodes[i]` belongs to node `i` of the table.
 #[derive(Default)]
 pub(super) struct Routes {
-    pub(super) table: Table,
-    pub(super) nodes: Vec<Arc<Node>>,
+    pub(super) table: RoutingTable,
+    pub(super) nodes: Vec<Arc<NodePool>>,
 }
 
 impl Routes {
@@ -23,31 +23,31 @@ impl Routes {
     pub(super) fn new(
         layout: &Layout,
         region: &str,
-        before: &Self,
+        previous: &Self,
         dialer: &Dialer,
         config: &ClientConfig,
     ) -> Self {
-        let table = Table::new(layout, region);
-        let known: BTreeMap<_, _> = before.nodes.iter().map(|node| (&node.identity, node)).collect();
+        let table = RoutingTable::new(layout, region);
+        let known: BTreeMap<_, _> = previous.nodes.iter().map(|node| (&node.identity, node)).collect();
         let nodes = table.nodes.iter().map(|node| match known.get(node) {
             Some(known) => Arc::clone(known),
-            None => Arc::new(Node::new(node.clone(), dialer, config)),
+            None => Arc::new(NodePool::new(node.clone(), dialer, config)),
         });
         let nodes = nodes.collect();
         Self { table, nodes }
     }
 
-    /// Returns the index and connection pool of the node to try next. `Table::choose` explains the order.
-    pub(super) fn choose(
+    /// Returns the index and connection pool of the node to try next. `Table::choose_node` explains the order.
+    pub(super) fn choose_node(
         &self,
-        place: Place,
-        spread: usize,
+        target: RouteTarget,
+        round_robin_offset: usize,
         tried: &[usize],
-        failures: impl Fn(&Node) -> u32,
-    ) -> Option<(usize, &Arc<Node>)> {
-        let index = self
-            .table
-            .choose(place, spread, tried, |index| self.nodes.get(index).map_or(u32::MAX, |n| failures(n)))?;
+        failures: impl Fn(&NodePool) -> u32,
+    ) -> Option<(usize, &Arc<NodePool>)> {
+        let index = self.table.choose_node(target, round_robin_offset, tried, |index| {
+            self.nodes.get(index).map_or(u32::MAX, |n| failures(n))
+        })?;
         self.nodes.get(index).map(|node| (index, node))
     }
 }

@@ -24,8 +24,8 @@ fn from_status(status: &Status) -> Error {
 
 /// Converts the failure of a connection or a whole stream. The result is retryable, unless the node denied
 /// this client access.
-pub(crate) fn from_broken(status: &Status) -> Error {
-    match (from_status(status), deepest(status)) {
+pub(crate) fn from_stream_failure(status: &Status) -> Error {
+    match (from_status(status), root_cause(status)) {
         (error @ Error::PermissionDenied(_), _) => error,
         (_, Some(cause)) => Error::unavailable(cause),
         (error, None) if error.is_retryable() => error,
@@ -34,12 +34,16 @@ pub(crate) fn from_broken(status: &Status) -> Error {
 }
 
 /// Converts the failure of a unary request, which is either a node's response or a transport error.
-pub(crate) fn from_unary(status: &Status) -> Error {
-    if std::error::Error::source(status).is_some() { from_broken(status) } else { from_status(status) }
+pub(crate) fn from_unary_failure(status: &Status) -> Error {
+    if std::error::Error::source(status).is_some() {
+        from_stream_failure(status)
+    } else {
+        from_status(status)
+    }
 }
 
 /// Returns the message of the innermost source error, which is more specific than "transport error".
-fn deepest(status: &Status) -> Option<String> {
+fn root_cause(status: &Status) -> Option<String> {
     let mut cause = std::error::Error::source(status)?;
     while let Some(next) = cause.source() {
         cause = next;
@@ -65,11 +69,11 @@ fn classify(code: Code, details: Details) -> Error {
         "LIMIT_EXCEEDED" => Error::LimitExceeded(details),
         "ADOPTED_ID_REFUSED" => Error::InvalidArgument(details),
         "OVERLOADED" => Error::Overloaded(details),
-        _ => by_code(code, details),
+        _ => classify_by_code(code, details),
     }
 }
 
-fn by_code(code: Code, details: Box<Details>) -> Error {
+fn classify_by_code(code: Code, details: Box<Details>) -> Error {
     match code {
         Code::InvalidArgument => Error::InvalidArgument(details),
         Code::OutOfRange => Error::LimitExceeded(details),
@@ -89,7 +93,7 @@ mod tests {
 
     use super::*;
 
-    fn wire(code: Code, reason: &str, retry_after_ms: u32) -> Error {
+    fn error_from_wire(code: Code, reason: &str, retry_after_ms: u32) -> Error {
         let metadata = BTreeMap::from([("limit".to_owned(), "4096".to_owned())]);
         from_wire(v1::Error {
             code: code as i32,
@@ -101,34 +105,37 @@ mod tests {
     }
 
     #[test]
-    fn reasons_name_the_error() {
-        assert!(matches!(wire(Code::NotFound, "SESSION_NOT_FOUND", 0), Error::NotFound));
-        assert!(matches!(wire(Code::FailedPrecondition, "SESSION_REVOKED", 0), Error::Revoked(_)));
-        let rotated = wire(Code::FailedPrecondition, "SESSION_ROTATED", 0);
+    fn reason_selects_error_variant() {
+        assert!(matches!(error_from_wire(Code::NotFound, "SESSION_NOT_FOUND", 0), Error::NotFound));
+        assert!(matches!(error_from_wire(Code::FailedPrecondition, "SESSION_REVOKED", 0), Error::Revoked(_)));
+        let rotated = error_from_wire(Code::FailedPrecondition, "SESSION_ROTATED", 0);
         assert!(matches!(rotated, Error::Rotated(_)) && rotated.is_gone());
-        let raced = wire(Code::FailedPrecondition, "SESSION_ALREADY_ROTATED", 0);
+        let raced = error_from_wire(Code::FailedPrecondition, "SESSION_ALREADY_ROTATED", 0);
         assert!(matches!(raced, Error::AlreadyRotated(_)) && !raced.is_gone());
-        assert!(matches!(wire(Code::AlreadyExists, "SESSION_EXISTS", 0), Error::AlreadyExists));
-        assert!(matches!(wire(Code::Unavailable, "NOT_YET", 5), Error::NotYet(_)));
-        let shortfall = wire(Code::DeadlineExceeded, "CONSISTENCY_NOT_REACHED", 0);
+        assert!(matches!(error_from_wire(Code::AlreadyExists, "SESSION_EXISTS", 0), Error::AlreadyExists));
+        assert!(matches!(error_from_wire(Code::Unavailable, "NOT_YET", 5), Error::NotYet(_)));
+        let shortfall = error_from_wire(Code::DeadlineExceeded, "CONSISTENCY_NOT_REACHED", 0);
         assert!(matches!(shortfall, Error::Partial(_)));
         assert!(!shortfall.is_retryable(), "the write is kept; repeating it is the caller's decision");
     }
 
     #[test]
-    fn limits_and_overload_are_told_apart() {
-        let limit = wire(Code::InvalidArgument, "LIMIT_EXCEEDED", 0);
+    fn overload_is_retryable_but_exceeded_limit_is_not() {
+        let limit = error_from_wire(Code::InvalidArgument, "LIMIT_EXCEEDED", 0);
         assert!(!limit.is_retryable());
         assert_eq!(limit.details().and_then(|details| details.metadata.get("limit")).unwrap(), "4096");
-        let overload = wire(Code::ResourceExhausted, "OVERLOADED", 20);
+        let overload = error_from_wire(Code::ResourceExhausted, "OVERLOADED", 20);
         assert!(overload.is_retryable());
         assert_eq!(overload.retry_after_ms(), 20);
     }
 
     #[test]
     fn an_unknown_reason_falls_back_on_its_code() {
-        assert!(matches!(wire(Code::InvalidArgument, "SOMETHING_NEW", 0), Error::InvalidArgument(_)));
-        assert!(matches!(wire(Code::FailedPrecondition, "SOMETHING_NEW", 0), Error::Server(_)));
-        assert!(matches!(wire(Code::Ok, "", 0), Error::Server(_)), "never taken for success");
+        assert!(matches!(
+            error_from_wire(Code::InvalidArgument, "SOMETHING_NEW", 0),
+            Error::InvalidArgument(_)
+        ));
+        assert!(matches!(error_from_wire(Code::FailedPrecondition, "SOMETHING_NEW", 0), Error::Server(_)));
+        assert!(matches!(error_from_wire(Code::Ok, "", 0), Error::Server(_)), "never taken for success");
     }
 }

@@ -13,7 +13,7 @@ use crate::config::ConfigError;
 
 pub use partial::Partial;
 
-pub(crate) use map::{from_broken, from_unary, from_wire};
+pub(crate) use map::{from_stream_failure, from_unary_failure, from_wire};
 
 /// An error from a request. The client fails closed: if it cannot determine a session's state, it returns an
 /// error instead of reporting the session as live.
@@ -119,7 +119,7 @@ impl fmt::Display for Details {
 }
 
 impl Details {
-    pub(crate) fn message(message: impl Into<String>) -> Box<Self> {
+    pub(crate) fn from_message(message: impl Into<String>) -> Box<Self> {
         Box::new(Self { message: message.into(), ..Self::default() })
     }
 }
@@ -164,11 +164,11 @@ impl Error {
     }
 
     pub(crate) fn unavailable(message: impl Into<String>) -> Self {
-        Self::Unavailable(Details::message(message))
+        Self::Unavailable(Details::from_message(message))
     }
 
     pub(crate) fn protocol(message: impl Into<String>) -> Self {
-        Self::Protocol(Details::message(message))
+        Self::Protocol(Details::from_message(message))
     }
 
     /// Returns a machine-readable reason. This is the node's reason, as listed in docs/reference/grpc.md. If

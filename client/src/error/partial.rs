@@ -25,11 +25,13 @@ impl Partial {
     pub(super) fn new(mut details: Details) -> Self {
         // The session ID is a secret, so remove it from the metadata, which appears in `Debug` output.
         let new_id = details.metadata.remove("session_id").map(SessionId::from);
-        let said = |key: &str| details.metadata.get(key).map_or("", String::as_str);
-        let names =
-            |key: &str| said(key).split(',').filter(|name| !name.is_empty()).map(str::to_owned).collect();
-        let (applied, pending) = (names("applied_regions"), names("pending_regions"));
-        let token = said("causal_token").parse().unwrap_or_default();
+        let metadata_value = |key: &str| details.metadata.get(key).map_or("", String::as_str);
+        let names = |key: &str| {
+            metadata_value(key).split(',').filter(|name| !name.is_empty()).map(str::to_owned).collect()
+        };
+        let applied = names("applied_regions");
+        let pending = names("pending_regions");
+        let token = metadata_value("causal_token").parse().unwrap_or_default();
         Self { applied, pending, new_id, token, details }
     }
 }
@@ -47,9 +49,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_regions_and_the_token_are_read() {
-        let facts = [("applied_regions", "eu"), ("pending_regions", "ap,us"), ("causal_token", "AQID")];
-        let metadata: BTreeMap<_, _> = facts.map(|(key, said)| (key.to_owned(), said.to_owned())).into();
+    fn parses_regions_and_causal_token() {
+        let pairs = [("applied_regions", "eu"), ("pending_regions", "ap,us"), ("causal_token", "AQID")];
+        let metadata: BTreeMap<_, _> = pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
         let partial = Partial::new(Details { metadata, ..Details::default() });
         assert_eq!((partial.applied, partial.pending), (vec!["eu".into()], vec!["ap".into(), "us".into()]));
         assert_eq!(partial.token.as_bytes(), [1, 2, 3]);
@@ -57,7 +59,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_id_is_told_and_not_shown() {
+    fn new_id_is_returned_but_never_printed() {
         let metadata = BTreeMap::from([("session_id".to_owned(), "secret".to_owned())]);
         let partial = Partial::new(Details { metadata, ..Details::default() });
         assert!(!format!("{partial:?} {partial}").contains("secret"));

@@ -55,14 +55,14 @@ impl Changes {
     /// Adds a member to a set.
     #[must_use]
     pub fn add_member(self, set: impl Into<String>, member: impl Into<Bytes>) -> Self {
-        self.member(set.into(), member.into(), true)
+        self.change_member(set.into(), member.into(), true)
     }
 
     /// Removes a member from a set. The removal affects only additions that the replica has seen, so a
     /// concurrent addition wins.
     #[must_use]
     pub fn remove_member(self, set: impl Into<String>, member: impl Into<Bytes>) -> Self {
-        self.member(set.into(), member.into(), false)
+        self.change_member(set.into(), member.into(), false)
     }
 
     /// Replaces the session's login.
@@ -87,7 +87,7 @@ impl Changes {
         self.attributes.is_empty() && self.counters.is_empty() && self.sets.is_empty() && self.auth.is_none()
     }
 
-    fn member(mut self, set: String, member: Bytes, added: bool) -> Self {
+    fn change_member(mut self, set: String, member: Bytes, added: bool) -> Self {
         self.sets.entry(set).or_default().insert(member, added);
         self
     }
@@ -95,7 +95,7 @@ impl Changes {
     pub(crate) fn into_wire(self) -> v1::Changes {
         let mut wire = v1::Changes {
             add_counters: self.counters,
-            change_sets: self.sets.into_iter().map(set_change).collect(),
+            change_sets: self.sets.into_iter().map(set_change_to_wire).collect(),
             set_auth: self.auth.map(Auth::into_wire),
             device: self.device,
             ..v1::Changes::default()
@@ -110,7 +110,7 @@ impl Changes {
     }
 }
 
-fn set_change((name, members): (String, BTreeMap<Bytes, bool>)) -> v1::SetChange {
+fn set_change_to_wire((name, members): (String, BTreeMap<Bytes, bool>)) -> v1::SetChange {
     let (add, remove): (BTreeSet<_>, BTreeSet<_>) = members.into_iter().partition(|(_, added)| *added);
     let names = |members: BTreeSet<(Bytes, bool)>| members.into_iter().map(|(member, _)| member).collect();
     v1::SetChange { name, add: names(add), remove: names(remove) }

@@ -13,7 +13,7 @@ use super::Value;
 ///
 /// A document that `serde_json` cannot parse becomes a string with the document's text. The application can
 /// then still read, replace or remove it, and other attributes are unaffected.
-pub(crate) fn read(value: &Value) -> Option<Json> {
+pub(crate) fn parse_attribute(value: &Value) -> Option<Json> {
     match value {
         Value::Json(text) => Some(serde_json::from_str(text).unwrap_or_else(|_| Json::String(text.clone()))),
         Value::Text(text) => Some(Json::String(text.clone())),

@@ -10,7 +10,7 @@ use super::{Changes, Session, Value};
 impl Changes {
     /// Returns the changes that copy a session's attributes, counters and sets into a new session. The login
     /// is not copied.
-    pub(crate) fn content_of(session: &Session) -> Self {
+    pub(crate) fn from_session_content(session: &Session) -> Self {
         let attributes = session.attributes.iter().map(|(name, value)| (name.clone(), Some(value.clone())));
         let added = |members: &BTreeSet<Bytes>| members.iter().map(|member| (member.clone(), true)).collect();
         Self {
@@ -24,18 +24,18 @@ impl Changes {
 
     /// Returns the pending change to an attribute: `None` if it is unchanged, and `Some(None)` if it is
     /// removed.
-    pub(crate) fn attribute(&self, name: &str) -> Option<Option<&Value>> {
+    pub(crate) fn attribute_change(&self, name: &str) -> Option<Option<&Value>> {
         self.attributes.get(name).map(Option::as_ref)
     }
 
     /// Returns the pending amount to add to a counter.
-    pub(crate) fn added_to(&self, counter: &str) -> i64 {
+    pub(crate) fn counter_delta(&self, counter: &str) -> i64 {
         self.counters.get(counter).copied().unwrap_or_default()
     }
 
     /// Returns the pending changes to a set. Each member is paired with true if it is added, or false if it
     /// is removed.
-    pub(crate) fn members_of(&self, set: &str) -> impl Iterator<Item = (&Bytes, bool)> {
+    pub(crate) fn member_changes(&self, set: &str) -> impl Iterator<Item = (&Bytes, bool)> {
         self.sets.get(set).into_iter().flatten().map(|(member, added)| (member, *added))
     }
 
@@ -67,9 +67,9 @@ impl Changes {
     }
 
     /// Removes the changes that would have no effect on `session`.
-    pub(crate) fn beyond(mut self, session: &Session) -> Self {
+    pub(crate) fn without_no_ops(mut self, session: &Session) -> Self {
         self.attributes.retain(|name, value| match (session.attributes.get(name), value) {
-            (Some(held), Some(value)) => !same(held, value),
+            (Some(current), Some(value)) => !is_equivalent(current, value),
             (None, None) => false,
             _ => true,
         });
@@ -83,36 +83,37 @@ impl Changes {
 }
 
 /// Compares two values. JSON documents are compared regardless of key order and whitespace.
-fn same(left: &Value, right: &Value) -> bool {
+fn is_equivalent(left: &Value, right: &Value) -> bool {
     let (Value::Json(left_text), Value::Json(right_text)) = (left, right) else { return left == right };
     let parsed = |text: &str| serde_json::from_str::<serde_json::Value>(text).ok();
     left_text == right_text
         || parsed(left_text).is_some_and(|left| parsed(right_text) == Some(left))
-            && has_same_digits(left_text, right_text)
+            && has_identical_numbers(left_text, right_text)
 }
 
 /// Returns true if the numbers in two JSON documents match digit for digit. `serde_json` rounds long numbers,
 /// so it cannot detect every difference.
 ///
 /// The documents must already compare equal in `serde_json`, whose nesting limit then bounds this recursion.
-fn has_same_digits(left: &str, right: &str) -> bool {
-    fn members(text: &str) -> BTreeMap<String, &RawValue> {
+fn has_identical_numbers(left: &str, right: &str) -> bool {
+    fn object_members(text: &str) -> BTreeMap<String, &RawValue> {
         serde_json::from_str(text).unwrap_or_default()
     }
-    fn elements(text: &str) -> Vec<&RawValue> {
+    fn array_elements(text: &str) -> Vec<&RawValue> {
         serde_json::from_str(text).unwrap_or_default()
     }
-    fn alike<'a>(
+    fn all_pairs_match<'a>(
         left: impl ExactSizeIterator<Item = &'a &'a RawValue>,
         right: impl ExactSizeIterator<Item = &'a &'a RawValue>,
     ) -> bool {
         left.len() == right.len()
-            && left.zip(right).all(|(left, right)| has_same_digits(left.get(), right.get()))
+            && left.zip(right).all(|(left, right)| has_identical_numbers(left.get(), right.get()))
     }
-    let (left, right) = (left.trim(), right.trim());
+    let left = left.trim();
+    let right = right.trim();
     match left.as_bytes().first() {
-        Some(b'{') => alike(members(left).values(), members(right).values()),
-        Some(b'[') => alike(elements(left).iter(), elements(right).iter()),
+        Some(b'{') => all_pairs_match(object_members(left).values(), object_members(right).values()),
+        Some(b'[') => all_pairs_match(array_elements(left).iter(), array_elements(right).iter()),
         Some(b'"') => true,
         _ => left == right,
     }
@@ -123,7 +124,7 @@ mod tests {
     use super::*;
     use crate::model::Auth;
 
-    fn held() -> Session {
+    fn sample_session() -> Session {
         let mut session = Session::default();
         let content = Changes::new().set("cart", Value::json(r#"{"a":1,"b":2}"#)).set("theme", "dark");
         content.add("visits", 3).add_member("seen", "tea").auth(Auth::new("ada")).apply_to(&mut session);
@@ -131,16 +132,16 @@ mod tests {
     }
 
     #[test]
-    fn what_a_session_holds_already_is_left_out() {
+    fn drops_changes_that_have_no_effect() {
         let changes = Changes::new().set("cart", Value::json(r#"{ "b": 2, "a": 1 }"#)).set("theme", "dark");
         let changes = changes.remove("gone").add("visits", 1).add("visits", -1);
         let changes = changes.add_member("seen", "tea").remove_member("seen", "milk");
-        assert!(changes.beyond(&held()).is_empty());
+        assert!(changes.without_no_ops(&sample_session()).is_empty());
     }
 
     #[test]
-    fn documents_are_compared_to_the_last_digit() {
-        let same = |left: &str, right: &str| same(&Value::json(left), &Value::json(right));
+    fn compares_json_numbers_exactly() {
+        let same = |left: &str, right: &str| is_equivalent(&Value::json(left), &Value::json(right));
         assert!(same(r#" {"a":[1,{"b":1e-7}],"c":"\u00e4"}"#, r#"{"c":"ä", "a":[1, {"b":1e-7}]}"#));
         for (left, right) in [
             ("12345678901234567890123", "12345678901234567890124"),
@@ -155,22 +156,22 @@ mod tests {
     }
 
     #[test]
-    fn what_differs_stays() {
+    fn keeps_changes_that_have_an_effect() {
         let changes = Changes::new().set("cart", Value::json("1")).remove("theme").add("visits", 1);
         let changes = changes.add_member("seen", "milk").remove_member("seen", "tea");
-        assert_eq!(changes.clone().beyond(&held()), changes);
+        assert_eq!(changes.clone().without_no_ops(&sample_session()), changes);
     }
 
     #[test]
-    fn content_is_copied_without_the_identity() {
+    fn copies_content_without_login() {
         let mut copy = Session::default();
-        Changes::content_of(&held()).apply_to(&mut copy);
-        assert_eq!(copy, Session { auth: None, ..held() });
+        Changes::from_session_content(&sample_session()).apply_to(&mut copy);
+        assert_eq!(copy, Session { auth: None, ..sample_session() });
     }
 
     #[test]
-    fn changes_lead_to_what_will_be_read() {
-        let mut session = held();
+    fn applies_changes_to_local_session() {
+        let mut session = sample_session();
         let changes = Changes::new().remove("theme").add("visits", i64::MAX).remove_member("seen", "tea");
         changes.apply_to(&mut session);
         assert_eq!((session.text("theme"), session.counter("visits")), (None, i64::MAX));

@@ -32,12 +32,12 @@ pub struct RegionReceipt {
 impl Receipt {
     /// Returns the regions that have applied the revocation.
     pub fn applied(&self) -> impl Iterator<Item = &str> {
-        self.named(true)
+        self.regions_with_status(true)
     }
 
     /// Returns the regions that are not yet known to have applied the revocation.
     pub fn pending(&self) -> impl Iterator<Item = &str> {
-        self.named(false)
+        self.regions_with_status(false)
     }
 
     /// Returns true if every region has applied the revocation.
@@ -46,9 +46,9 @@ impl Receipt {
         !self.regions.is_empty() && self.pending().next().is_none()
     }
 
-    fn named(&self, applied: bool) -> impl Iterator<Item = &str> {
-        let alike = self.regions.iter().filter(move |(_, region)| region.applied == applied);
-        alike.map(|(name, _)| name.as_str())
+    fn regions_with_status(&self, applied: bool) -> impl Iterator<Item = &str> {
+        let matching = self.regions.iter().filter(move |(_, region)| region.applied == applied);
+        matching.map(|(name, _)| name.as_str())
     }
 
     pub(crate) fn from_wire(receipt: Option<v1::Receipt>) -> Self {
@@ -73,19 +73,19 @@ impl fmt::Display for Receipt {
 mod tests {
     use super::*;
 
-    fn receipt(regions: &[(&str, bool)]) -> Receipt {
+    fn receipt_with_regions(regions: &[(&str, bool)]) -> Receipt {
         let region = |applied| RegionReceipt { applied, ..RegionReceipt::default() };
         let regions = regions.iter().map(|(name, applied)| ((*name).to_owned(), region(*applied)));
         Receipt { regions: regions.collect(), token: CausalToken::default() }
     }
 
     #[test]
-    fn a_receipt_is_told_in_words() {
-        let some = receipt(&[("eu", true), ("us", true), ("ap", false)]);
+    fn displays_applied_and_pending_regions() {
+        let some = receipt_with_regions(&[("eu", true), ("us", true), ("ap", false)]);
         assert_eq!(some.to_string(), "applied in eu, us; pending ap");
         assert!(!some.is_complete());
-        assert_eq!(receipt(&[("eu", true)]).to_string(), "applied in eu");
-        assert_eq!(receipt(&[("eu", false)]).to_string(), "applied in none; pending eu");
-        assert!(!receipt(&[]).is_complete(), "an answer without a receipt says nothing");
+        assert_eq!(receipt_with_regions(&[("eu", true)]).to_string(), "applied in eu");
+        assert_eq!(receipt_with_regions(&[("eu", false)]).to_string(), "applied in none; pending eu");
+        assert!(!receipt_with_regions(&[]).is_complete(), "an answer without a receipt says nothing");
     }
 }

@@ -42,7 +42,7 @@ pub struct Session {
 impl Session {
     /// Removes all content except the named attributes. Does nothing if `attributes` is empty. The client
     /// filters locally because older nodes ignore the attribute selection and return the whole session.
-    pub(crate) fn keep_only(&mut self, attributes: &[String]) {
+    pub(crate) fn retain_only_attributes(&mut self, attributes: &[String]) {
         if !attributes.is_empty() {
             self.attributes.retain(|name, _| attributes.contains(name));
             self.counters.clear();

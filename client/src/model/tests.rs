@@ -5,7 +5,7 @@ use sojourn_proto::session::v1;
 use super::*;
 
 #[test]
-fn the_last_instruction_for_a_name_holds() {
+fn last_change_to_a_name_wins() {
     let changes = Changes::new()
         .set("a", "1")
         .remove("a")
@@ -25,7 +25,7 @@ fn the_last_instruction_for_a_name_holds() {
 }
 
 #[test]
-fn an_empty_change_is_empty() {
+fn login_or_removal_makes_changes_non_empty() {
     assert!(Changes::new().is_empty());
     assert!(!Changes::new().auth(Auth::default()).is_empty());
     assert!(!Changes::new().remove("a").is_empty());
@@ -40,25 +40,25 @@ fn secrets_stay_out_of_debug_output() {
     let mut session = Session { auth: Some(auth.clone()), ..Session::default() };
     session.attributes.insert("secret-attribute".into(), value.clone());
     let created = Created { id, session, token: CausalToken::default(), replica_id: 1 };
-    let shown = format!("{created:?} {auth:?} {value:?} {changes:?}");
-    assert!(!shown.contains("secret"), "{shown}");
+    let output = format!("{created:?} {auth:?} {value:?} {changes:?}");
+    assert!(!output.contains("secret"), "{output}");
 }
 
 #[test]
-fn values_keep_their_kind() {
+fn value_kinds_survive_wire_round_trip() {
     for value in [Value::from("t"), Value::json("{}"), Value::from(vec![0xff])] {
         assert_eq!(Value::from_wire(value.clone().into_wire()), value);
     }
 }
 
 #[test]
-fn auth_keeps_every_field() {
+fn auth_survives_wire_round_trip() {
     let auth = Auth::new("ada").level(2).method("otp").auth_time_ms(9).role("admin").csrf_secret("s");
     assert_eq!(Auth::from_wire(auth.clone().into_wire()), auth);
 }
 
 #[test]
-fn a_token_survives_as_text() {
+fn causal_token_survives_text_round_trip() {
     let token = CausalToken::from_bytes(vec![0, 255, 7]);
     assert_eq!(token.to_string().parse::<CausalToken>().unwrap(), token);
     assert!("not base64!".parse::<CausalToken>().is_err());

@@ -6,5 +6,5 @@ mod stream;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use outgoing::Outgoing;
-pub(crate) use stream::{Failure, Limits, Pipeline};
+pub(crate) use outgoing::OutgoingBatches;
+pub(crate) use stream::{Pipeline, PipelineError, PipelineLimits};

@@ -10,38 +10,38 @@ use futures::Stream;
 use sojourn_proto::session::v1::PipelineRequest;
 use tokio::sync::oneshot;
 
-use super::stream::{Next, Pipeline};
+use super::stream::{Pipeline, WriterAction};
 
 /// The stream of request batches that tonic polls and sends to the node.
-pub(crate) struct Outgoing {
+pub(crate) struct OutgoingBatches {
     pipeline: Arc<Pipeline>,
     /// Signals that the node has accepted the stream. `None` once the signal has arrived.
-    opening: Option<oneshot::Receiver<()>>,
+    opened_rx: Option<oneshot::Receiver<()>>,
     /// True if the queue was empty at the last poll, so the next poll is triggered by the first request of a
     /// new batch.
     is_idle: bool,
 }
 
-impl Outgoing {
+impl OutgoingBatches {
     /// Creates the stream, and a sender for signaling that the node has accepted it.
     ///
     /// Nothing is sent before that signal. If the node then rejected the connection, any request already sent
     /// would have an unknown outcome.
     pub(crate) fn new(pipeline: Arc<Pipeline>) -> (Self, oneshot::Sender<()>) {
-        let (opened, opening) = oneshot::channel();
-        (Self { pipeline, opening: Some(opening), is_idle: false }, opened)
+        let (opened_tx, opened_rx) = oneshot::channel();
+        (Self { pipeline, opened_rx: Some(opened_rx), is_idle: false }, opened_tx)
     }
 }
 
-impl Stream for Outgoing {
+impl Stream for OutgoingBatches {
     type Item = PipelineRequest;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        if let Some(opening) = &mut self.opening {
-            if ready!(Pin::new(opening).poll(cx)).is_err() {
+        if let Some(opened_rx) = &mut self.opened_rx {
+            if ready!(Pin::new(opened_rx).poll(cx)).is_err() {
                 return Poll::Ready(None);
             }
-            self.opening = None;
+            self.opened_rx = None;
         }
         if std::mem::take(&mut self.is_idle) {
             // Yield once before sending. One response message wakes many callers, and yielding lets them
@@ -50,13 +50,13 @@ impl Stream for Outgoing {
             cx.waker().wake_by_ref();
             return Poll::Pending;
         }
-        match self.pipeline.next(cx.waker()) {
-            Next::Send(calls) => Poll::Ready(Some(PipelineRequest { calls })),
-            Next::Wait => {
+        match self.pipeline.next_writer_action(cx.waker()) {
+            WriterAction::Send(batch) => Poll::Ready(Some(PipelineRequest { calls: batch })),
+            WriterAction::Wait => {
                 self.is_idle = true;
                 Poll::Pending
             }
-            Next::End => Poll::Ready(None),
+            WriterAction::End => Poll::Ready(None),
         }
     }
 }

@@ -13,13 +13,13 @@ use sojourn_proto::session::v1::{PipelineCall, PipelineReply};
 use tokio::sync::{Notify, Semaphore, oneshot};
 use tokio::time::{Instant, timeout_at};
 
-use super::state::{Slot, State, Waiting};
+use super::state::{PipelineState, QueuedRequest, RequestSlot};
 use crate::error::{Details, Error};
 use crate::trace;
 
 /// The size and concurrency limits of one pipeline stream.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Limits {
+pub(crate) struct PipelineLimits {
     /// The maximum number of requests in flight.
     pub(crate) in_flight_max: usize,
     /// The maximum size of the send queue, in bytes.
@@ -34,27 +34,27 @@ pub(crate) struct Limits {
 
 /// The reason why a request got no response.
 #[derive(Clone, Debug)]
-pub(crate) enum Failure {
+pub(crate) enum PipelineError {
     /// The request had no effect. It was never sent, or the node did not accept it.
-    NotDone(Error),
+    NotExecuted(Error),
     /// The request was sent, and the node may have executed it.
-    Unknown(Error),
+    OutcomeUnknown(Error),
 }
 
-pub(super) type Answer = Result<Reply, Failure>;
+pub(super) type PipelineResult = Result<Reply, PipelineError>;
 
 /// Multiplexes requests over one stream, and matches responses to their callers. It never holds a lock across
 /// an await.
 pub(crate) struct Pipeline {
-    limits: Limits,
-    permits: Semaphore,
-    state: Mutex<State>,
-    stop: Notify,
-    answers: AtomicU64,
+    limits: PipelineLimits,
+    in_flight_permits: Semaphore,
+    state: Mutex<PipelineState>,
+    close_signal: Notify,
+    response_count: AtomicU64,
 }
 
 /// The next action for the task that writes to the stream.
-pub(super) enum Next {
+pub(super) enum WriterAction {
     /// Send this batch of requests.
     Send(Vec<PipelineCall>),
     /// Wait until a request is queued.
@@ -64,13 +64,13 @@ pub(super) enum Next {
 }
 
 impl Pipeline {
-    pub(crate) fn new(limits: Limits) -> Arc<Self> {
+    pub(crate) fn new(limits: PipelineLimits) -> Arc<Self> {
         Arc::new(Self {
             limits,
-            permits: Semaphore::new(limits.in_flight_max),
+            in_flight_permits: Semaphore::new(limits.in_flight_max),
             state: Mutex::default(),
-            stop: Notify::new(),
-            answers: AtomicU64::new(0),
+            close_signal: Notify::new(),
+            response_count: AtomicU64::new(0),
         })
     }
 
@@ -79,44 +79,44 @@ impl Pipeline {
     ///
     /// If `required_incarnation` is set, only that incarnation of the node receives the request. A restarted
     /// node would not recognize a retried write, and would apply it again.
-    pub(crate) async fn call(
+    pub(crate) async fn send_request(
         &self,
         call: Call,
-        only_for: Option<u32>,
+        required_incarnation: Option<u32>,
         timeout_ms: u32,
-        give_up_at: Instant,
-    ) -> Answer {
-        let _permit = match timeout_at(give_up_at, self.permits.acquire()).await {
+        deadline: Instant,
+    ) -> PipelineResult {
+        let _permit = match timeout_at(deadline, self.in_flight_permits.acquire()).await {
             Ok(Ok(permit)) => permit,
-            Ok(Err(_)) => return Err(Failure::NotDone(self.closed_because())),
-            Err(_) => return Err(Failure::NotDone(Error::DeadlineExceeded)),
+            Ok(Err(_)) => return Err(PipelineError::NotExecuted(self.close_error())),
+            Err(_) => return Err(PipelineError::NotExecuted(Error::DeadlineExceeded)),
         };
-        let (mut ticket, answer) = self.enqueue(only_for, call, timeout_ms)?;
-        match timeout_at(give_up_at, answer).await {
-            Ok(answer) => {
-                ticket.armed = false;
-                answer.unwrap_or_else(|_| Err(Failure::Unknown(self.closed_because())))
+        let (mut guard, response) = self.enqueue(required_incarnation, call, timeout_ms)?;
+        match timeout_at(deadline, response).await {
+            Ok(response) => {
+                guard.cancel_on_drop = false;
+                response.unwrap_or_else(|_| Err(PipelineError::OutcomeUnknown(self.close_error())))
             }
-            Err(_) if ticket.give_up() => Err(Failure::Unknown(Error::DeadlineExceeded)),
-            Err(_) => Err(Failure::NotDone(Error::DeadlineExceeded)),
+            Err(_) if guard.cancel() => Err(PipelineError::OutcomeUnknown(Error::DeadlineExceeded)),
+            Err(_) => Err(PipelineError::NotExecuted(Error::DeadlineExceeded)),
         }
     }
 
     /// Returns true if the pipeline accepts no more requests.
     pub(crate) fn is_closed(&self) -> bool {
-        self.permits.is_closed()
+        self.in_flight_permits.is_closed()
     }
 
     /// Records the incarnation that the node reported when it accepted the stream. Fails the queued requests
     /// that are pinned to another incarnation.
-    pub(crate) fn opened(&self, incarnation: Option<u32>) {
+    pub(crate) fn set_incarnation(&self, incarnation: Option<u32>) {
         let mut state = self.state.lock();
         state.incarnation = incarnation;
-        let late = state.take_too_late();
+        let stale = state.take_stale_requests();
         drop(state);
-        for answer in late {
+        for response_tx in stale {
             // Sending fails only if the caller has just canceled the request.
-            drop(answer.send(Err(Failure::NotDone(started_anew()))));
+            drop(response_tx.send(Err(PipelineError::NotExecuted(node_restarted_error()))));
         }
     }
 
@@ -127,146 +127,149 @@ impl Pipeline {
 
     /// Returns the number of responses received so far. A rising count distinguishes a slow request from a
     /// dead node.
-    pub(crate) fn answers(&self) -> u64 {
-        self.answers.load(Ordering::Relaxed)
+    pub(crate) fn response_count(&self) -> u64 {
+        self.response_count.load(Ordering::Relaxed)
     }
 
     /// Waits until the stream is closed.
-    pub(crate) async fn closed(&self) {
-        self.stop.notified().await;
+    pub(crate) async fn wait_until_closed(&self) {
+        self.close_signal.notified().await;
     }
 
     /// Closes the pipeline after its stream broke, and fails all current and future requests. Requests that
     /// were already sent have an unknown outcome.
-    pub(crate) fn close(&self, error: Error) {
-        self.finish(error, Failure::Unknown);
+    pub(crate) fn abort(&self, error: Error) {
+        self.fail_all_requests(error, PipelineError::OutcomeUnknown);
     }
 
     /// Closes the pipeline after the node ended the stream cleanly. A node does that only after responding to
     /// every request that it accepted, so the remaining requests fail as not executed.
-    pub(crate) fn end(&self, error: Error) {
-        self.finish(error, Failure::NotDone);
+    pub(crate) fn close_cleanly(&self, error: Error) {
+        self.fail_all_requests(error, PipelineError::NotExecuted);
     }
 
-    fn finish(&self, error: Error, of_sent: fn(Error) -> Failure) {
-        self.permits.close();
+    fn fail_all_requests(&self, error: Error, error_if_sent: fn(Error) -> PipelineError) {
+        self.in_flight_permits.close();
         let mut state = self.state.lock();
-        if state.closed.is_some() {
+        if state.close_error.is_some() {
             return;
         }
-        state.closed = Some(error.clone());
-        (state.queue, state.queue_bytes) = (VecDeque::new(), 0);
+        state.close_error = Some(error.clone());
+        (state.send_queue, state.queue_bytes) = (VecDeque::new(), 0);
         let slots = std::mem::take(&mut state.slots);
-        let waker = state.waker.take();
+        let waker = state.writer_waker.take();
         drop(state);
-        for Slot { sent, answer, .. } in slots {
-            let failure = if sent { of_sent } else { Failure::NotDone };
-            if let Some(answer) = answer {
+        for RequestSlot { is_sent, response_tx, .. } in slots {
+            let failure = if is_sent { error_if_sent } else { PipelineError::NotExecuted };
+            if let Some(response_tx) = response_tx {
                 // Sending fails only if the caller has just canceled the request.
-                drop(answer.send(Err(failure(error.clone()))));
+                drop(response_tx.send(Err(failure(error.clone()))));
             }
         }
         wake(waker);
         // `notify_one` stores a permit, so the stream's task sees the signal even if it is not waiting yet.
-        self.stop.notify_one();
+        self.close_signal.notify_one();
     }
 
     /// Delivers each response to the caller that waits for it. Responses to canceled requests are dropped.
-    pub(crate) fn complete(&self, replies: Vec<PipelineReply>) {
-        self.answers.fetch_add(replies.len() as u64, Ordering::Relaxed);
-        let mut found = Vec::with_capacity(replies.len());
+    pub(crate) fn dispatch_responses(&self, replies: Vec<PipelineReply>) {
+        self.response_count.fetch_add(replies.len() as u64, Ordering::Relaxed);
+        let mut matched = Vec::with_capacity(replies.len());
         let mut state = self.state.lock();
         for PipelineReply { id, reply } in replies {
-            found.extend(state.release(id).zip(reply));
+            matched.extend(state.release_slot(id).zip(reply));
         }
         // Release the lock before waking the callers, which need it to queue their next requests.
         drop(state);
-        for (answer, reply) in found {
+        for (response_tx, reply) in matched {
             // Sending fails only if the caller has just canceled the request.
-            drop(answer.send(Ok(reply)));
+            drop(response_tx.send(Ok(reply)));
         }
     }
 
     /// Returns the writer's next action. If the queue is empty, registers `waker` to be woken by the next
     /// request.
-    pub(super) fn next(&self, waker: &Waker) -> Next {
+    pub(super) fn next_writer_action(&self, waker: &Waker) -> WriterAction {
         let mut state = self.state.lock();
-        if state.closed.is_some() {
-            return Next::End;
+        if state.close_error.is_some() {
+            return WriterAction::End;
         }
         let calls = state.take_batch(&self.limits);
         if calls.is_empty() {
-            state.waker = Some(waker.clone());
-            return Next::Wait;
+            state.writer_waker = Some(waker.clone());
+            return WriterAction::Wait;
         }
-        Next::Send(calls)
+        WriterAction::Send(calls)
     }
 
     fn enqueue(
         &self,
-        only_for: Option<u32>,
-        call: Call,
+        required_incarnation: Option<u32>,
+        request: Call,
         timeout_ms: u32,
-    ) -> Result<(Ticket<'_>, oneshot::Receiver<Answer>), Failure> {
+    ) -> Result<(CancelGuard<'_>, oneshot::Receiver<PipelineResult>), PipelineError> {
         let (sender, receiver) = oneshot::channel();
         let traceparent = trace::traceparent();
         // The real ID is assigned under the lock. `u64::MAX` has the longest encoding, so the size is never
         // underestimated.
-        let mut call = PipelineCall { id: u64::MAX, timeout_ms, call: Some(call), traceparent };
-        let bytes = call.encoded_len();
-        if bytes > self.limits.call_bytes_max {
-            return Err(Failure::NotDone(too_large(bytes, self.limits.call_bytes_max)));
+        let mut request = PipelineCall { id: u64::MAX, timeout_ms, call: Some(request), traceparent };
+        let size_bytes = request.encoded_len();
+        if size_bytes > self.limits.call_bytes_max {
+            return Err(PipelineError::NotExecuted(request_too_large_error(
+                size_bytes,
+                self.limits.call_bytes_max,
+            )));
         }
         let mut state = self.state.lock();
-        if let Some(error) = &state.closed {
-            return Err(Failure::NotDone(error.clone()));
+        if let Some(error) = &state.close_error {
+            return Err(PipelineError::NotExecuted(error.clone()));
         }
-        if state.is_too_late(only_for) {
-            return Err(Failure::NotDone(started_anew()));
+        if state.is_stale_incarnation(required_incarnation) {
+            return Err(PipelineError::NotExecuted(node_restarted_error()));
         }
-        if !state.has_room(bytes, self.limits.queue_bytes_max) {
-            return Err(Failure::NotDone(queue_full(self.limits.queue_bytes_max)));
+        if !state.try_make_queue_space(size_bytes, self.limits.queue_bytes_max) {
+            return Err(PipelineError::NotExecuted(queue_full_error(self.limits.queue_bytes_max)));
         }
-        call.id = state.reserve(sender);
-        let ticket = Ticket { pipeline: self, id: call.id, armed: true };
-        state.queue_bytes += bytes;
-        state.queue.push_back(Waiting { call, bytes, only_for });
-        let waker = state.waker.take();
+        request.id = state.reserve_slot(sender);
+        let guard = CancelGuard { pipeline: self, request_id: request.id, cancel_on_drop: true };
+        state.queue_bytes += size_bytes;
+        state.send_queue.push_back(QueuedRequest { request, size_bytes, required_incarnation });
+        let waker = state.writer_waker.take();
         drop(state);
         wake(waker);
-        Ok((ticket, receiver))
+        Ok((guard, receiver))
     }
 
-    fn closed_because(&self) -> Error {
-        self.state.lock().closed.clone().unwrap_or_else(|| Error::unavailable("the stream is closed"))
+    fn close_error(&self) -> Error {
+        self.state.lock().close_error.clone().unwrap_or_else(|| Error::unavailable("the stream is closed"))
     }
 }
 
 /// A guard that cancels a request if its caller is dropped before the response arrives.
-struct Ticket<'p> {
+struct CancelGuard<'p> {
     pipeline: &'p Pipeline,
-    id: u64,
-    armed: bool,
+    request_id: u64,
+    cancel_on_drop: bool,
 }
 
-impl Ticket<'_> {
+impl CancelGuard<'_> {
     /// Cancels the request, and returns true if it may already have been sent. Both happen under one lock, so
     /// the request cannot be sent afterward.
-    fn give_up(mut self) -> bool {
-        self.armed = false;
+    fn cancel(mut self) -> bool {
+        self.cancel_on_drop = false;
         let mut state = self.pipeline.state.lock();
         // A released slot means that the request completed or the pipeline closed concurrently. Assume that
         // the request was sent.
-        let sent = state.slot(self.id).is_none_or(|slot| slot.sent);
-        drop(state.release(self.id));
+        let sent = state.active_slot(self.request_id).is_none_or(|slot| slot.is_sent);
+        drop(state.release_slot(self.request_id));
         sent
     }
 }
 
-impl Drop for Ticket<'_> {
+impl Drop for CancelGuard<'_> {
     fn drop(&mut self) {
-        if self.armed {
-            drop(self.pipeline.state.lock().release(self.id));
+        if self.cancel_on_drop {
+            drop(self.pipeline.state.lock().release_slot(self.request_id));
         }
     }
 }
@@ -277,16 +280,16 @@ fn wake(waker: Option<Waker>) {
     }
 }
 
-fn started_anew() -> Error {
+fn node_restarted_error() -> Error {
     Error::unavailable("the node has restarted")
 }
 
-fn queue_full(bytes_max: usize) -> Error {
+fn queue_full_error(bytes_max: usize) -> Error {
     let message = format!("the send queue for this node is full (limit: {bytes_max} bytes)");
-    Error::Overloaded(Details::message(message))
+    Error::Overloaded(Details::from_message(message))
 }
 
-fn too_large(bytes: usize, bytes_max: usize) -> Error {
+fn request_too_large_error(bytes: usize, bytes_max: usize) -> Error {
     let metadata =
         [("field", "call".to_owned()), ("limit", bytes_max.to_string()), ("actual", bytes.to_string())];
     Error::LimitExceeded(Box::new(Details {

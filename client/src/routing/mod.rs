@@ -1,12 +1,12 @@
 //! Request routing: maps a session to its partition, and ranks nodes by locality and health.
 
 mod health;
-mod place;
+mod locator;
 mod table;
 
-pub(crate) use health::Health;
-pub(crate) use place::{Place, first_id};
-pub(crate) use table::{Table, TableNode};
+pub(crate) use health::NodeHealth;
+pub(crate) use locator::{RouteTarget, original_id};
+pub(crate) use table::{NodeIdentity, RoutingTable};
 
 #[cfg(test)]
 mod tests;

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 
 use sojourn_proto::cluster::v1::Layout;
 
-use super::place::{Place, partition};
+use super::locator::{RouteTarget, partition_of_prefix};
 
 /// The name, region and address of a node that serves requests.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct TableNode {
+pub(crate) struct NodeIdentity {
     pub(crate) name: String,
     pub(crate) region: String,
     pub(crate) address: String,
@@ -17,25 +17,25 @@ pub(crate) struct TableNode {
 /// The nodes in the layout, and the replicas of each partition. Nodes are identified by their index in
 /// `nodes`.
 #[derive(Debug, Default)]
-pub(crate) struct Table {
+pub(crate) struct RoutingTable {
     pub(crate) version: u64,
     /// Orders layouts that have the same version. 0 if the node did not report an epoch.
     pub(crate) epoch: u64,
-    pub(crate) nodes: Vec<TableNode>,
+    pub(crate) nodes: Vec<NodeIdentity>,
     partition_count: u32,
     /// For each partition, the indexes of its replicas in all regions, in order of preference.
     replicas: Vec<Box<[usize]>>,
-    own_nodes: Vec<usize>,
-    other_nodes: Vec<usize>,
+    local_region_nodes: Vec<usize>,
+    remote_region_nodes: Vec<usize>,
 }
 
-impl Table {
+impl RoutingTable {
     /// Builds the routing table from a layout, for a client in `region`.
     pub(crate) fn new(layout: &Layout, region: &str) -> Self {
-        let nodes: Vec<TableNode> = layout
+        let nodes: Vec<NodeIdentity> = layout
             .nodes
             .iter()
-            .map(|node| TableNode {
+            .map(|node| NodeIdentity {
                 name: node.name.clone(),
                 region: node.region.clone(),
                 address: node.address.clone(),
@@ -48,13 +48,16 @@ impl Table {
             .iter()
             .map(|entry| entry.replica_ids.iter().filter_map(|id| indexes.get(id).copied()).collect())
             .collect();
-        let (own_nodes, other_nodes) = (0..nodes.len()).partition(|&index| nodes[index].region == region);
-        let (version, epoch, partition_count) = (layout.version, layout.epoch, layout.partition_count);
-        Self { version, epoch, nodes, partition_count, replicas, own_nodes, other_nodes }
+        let (local_region_nodes, remote_region_nodes) =
+            (0..nodes.len()).partition(|&index| nodes[index].region == region);
+        let version = layout.version;
+        let epoch = layout.epoch;
+        let partition_count = layout.partition_count;
+        Self { version, epoch, nodes, partition_count, replicas, local_region_nodes, remote_region_nodes }
     }
 
     /// Returns a node's index, or `None` if the node is not in the layout.
-    pub(crate) fn index_of(&self, node: &TableNode) -> Option<usize> {
+    pub(crate) fn index_of(&self, node: &NodeIdentity) -> Option<usize> {
         self.nodes.iter().position(|known| known == node)
     }
 
@@ -66,15 +69,20 @@ impl Table {
     /// 4. the remaining nodes.
     ///
     /// `round_robin_offset` rotates the non-replicas, to balance the load between them.
-    pub(crate) fn order(&self, place: Place, spread: usize) -> impl Iterator<Item = usize> + '_ {
-        let replicas = self.replicas_of(place);
-        let own = move |index: &usize| self.own_nodes.contains(index);
-        let forwards = move |index: &usize| !replicas.contains(index);
-        let own_replicas = replicas.iter().copied().filter(own);
-        let own_others = rotated(&self.own_nodes, spread).filter(forwards);
-        let other_replicas = replicas.iter().copied().filter(move |index| !own(index));
-        let others = rotated(&self.other_nodes, spread).filter(forwards);
-        own_replicas.chain(own_others).chain(other_replicas).chain(others)
+    pub(crate) fn nodes_by_preference(
+        &self,
+        target: RouteTarget,
+        round_robin_offset: usize,
+    ) -> impl Iterator<Item = usize> + '_ {
+        let replicas = self.replicas_of(target);
+        let is_local = move |index: &usize| self.local_region_nodes.contains(index);
+        let is_non_replica = move |index: &usize| !replicas.contains(index);
+        let local_replicas = replicas.iter().copied().filter(is_local);
+        let local_others = rotate_nodes(&self.local_region_nodes, round_robin_offset).filter(is_non_replica);
+        let remote_replicas = replicas.iter().copied().filter(move |index| !is_local(index));
+        let remote_others =
+            rotate_nodes(&self.remote_region_nodes, round_robin_offset).filter(is_non_replica);
+        local_replicas.chain(local_others).chain(remote_replicas).chain(remote_others)
     }
 
     /// Returns the number of session partitions.
@@ -82,51 +90,62 @@ impl Table {
         self.partition_count
     }
 
-    /// Returns the partition that `target` maps to, or `None` for [`Place::Anywhere`].
-    pub(crate) fn partition_of(&self, place: Place) -> Option<u32> {
-        match place {
-            Place::Anywhere => None,
-            Place::Leading(leading) => u32::try_from(partition(leading, self.partition_count)).ok(),
+    /// Returns the partition that `target` maps to, or `None` for [`Place::AnyNode`].
+    pub(crate) fn partition_of(&self, target: RouteTarget) -> Option<u32> {
+        match target {
+            RouteTarget::AnyNode => None,
+            RouteTarget::KeyPrefix(prefix) => {
+                u32::try_from(partition_of_prefix(prefix, self.partition_count)).ok()
+            }
         }
     }
 
     /// Returns the replicas of a partition, starting with those in the client's region.
-    pub(crate) fn holders(&self, partition: u32) -> impl Iterator<Item = usize> + '_ {
-        let held = usize::try_from(partition).ok().and_then(|partition| self.replicas.get(partition));
-        let replicas = held.map_or(&[][..], AsRef::as_ref);
-        let own = |index: &usize| self.own_nodes.contains(index);
-        replicas.iter().copied().filter(own).chain(replicas.iter().copied().filter(move |index| !own(index)))
+    pub(crate) fn partition_replicas(&self, partition: u32) -> impl Iterator<Item = usize> + '_ {
+        let entry = usize::try_from(partition).ok().and_then(|partition| self.replicas.get(partition));
+        let replicas = entry.map_or(&[][..], AsRef::as_ref);
+        let is_local = |index: &usize| self.local_region_nodes.contains(index);
+        replicas
+            .iter()
+            .copied()
+            .filter(is_local)
+            .chain(replicas.iter().copied().filter(move |index| !is_local(index)))
     }
 
     /// Returns the node to try next, which is the most preferred node that is healthy and not in `tried`.
     ///
     /// If no untried node is healthy, returns the one with the fewest `failures`. If all nodes have been
     /// tried, returns the most preferred one again.
-    pub(crate) fn choose(
+    pub(crate) fn choose_node(
         &self,
-        place: Place,
-        spread: usize,
+        target: RouteTarget,
+        round_robin_offset: usize,
         tried: &[usize],
         failures: impl Fn(usize) -> u32,
     ) -> Option<usize> {
-        let fresh = |index: &usize| !tried.contains(index);
-        self.order(place, spread)
-            .find(|index| fresh(index) && failures(*index) == 0)
-            .or_else(|| self.order(place, spread).filter(fresh).min_by_key(|index| failures(*index)))
-            .or_else(|| self.order(place, spread).next())
+        let is_untried = |index: &usize| !tried.contains(index);
+        self.nodes_by_preference(target, round_robin_offset)
+            .find(|index| is_untried(index) && failures(*index) == 0)
+            .or_else(|| {
+                self.nodes_by_preference(target, round_robin_offset)
+                    .filter(is_untried)
+                    .min_by_key(|index| failures(*index))
+            })
+            .or_else(|| self.nodes_by_preference(target, round_robin_offset).next())
     }
 
-    fn replicas_of(&self, place: Place) -> &[usize] {
-        match place {
-            Place::Anywhere => &[],
-            Place::Leading(leading) => {
-                self.replicas.get(partition(leading, self.partition_count)).map_or(&[], AsRef::as_ref)
-            }
+    fn replicas_of(&self, target: RouteTarget) -> &[usize] {
+        match target {
+            RouteTarget::AnyNode => &[],
+            RouteTarget::KeyPrefix(prefix) => self
+                .replicas
+                .get(partition_of_prefix(prefix, self.partition_count))
+                .map_or(&[], AsRef::as_ref),
         }
     }
 }
 
-fn rotated(nodes: &[usize], by: usize) -> impl Iterator<Item = usize> + '_ {
-    let start = by.checked_rem(nodes.len()).unwrap_or(0);
+fn rotate_nodes(nodes: &[usize], offset: usize) -> impl Iterator<Item = usize> + '_ {
+    let start = offset.checked_rem(nodes.len()).unwrap_or(0);
     nodes.iter().copied().cycle().skip(start).take(nodes.len())
 }

@@ -1,7 +1,7 @@
 //! Access tokens: requesting them from a node, and verifying them locally.
 
-mod ends;
 mod proof;
+mod revocations;
 #[cfg(test)]
 mod sender;
 mod verifier;
@@ -22,7 +22,7 @@ use crate::client::Client;
 use crate::error::{Details, Error};
 use crate::model::SessionId;
 
-type Tokens = TokenServiceClient<Channel>;
+type TokenRpcClient = TokenServiceClient<Channel>;
 
 /// A signed access token (JWT) for calling another service.
 #[derive(Clone)]
@@ -57,7 +57,7 @@ impl Client {
         id: &SessionId,
         audience: &str,
     ) -> Result<AccessToken, Error> {
-        self.mint(namespace, id, audience, MintRequest::default()).await
+        self.mint_token(namespace, id, audience, MintRequest::default()).await
     }
 
     /// Like [`Client::access_token`], but binds the token to the key in a `DPoP` proof (RFC 9449), so that
@@ -74,15 +74,15 @@ impl Client {
         audience: &str,
         proof: &KeyProof<'_>,
     ) -> Result<AccessToken, Error> {
-        let proven = proof.check(None, self.nodes_clock().now_ms() / 1_000);
-        let proven = proven.ok_or_else(|| {
-            Error::InvalidArgument(Details::message("the DPoP proof is not valid for this request"))
+        let verified = proof.verify(None, self.cluster_clock().now_ms() / 1_000);
+        let verified = verified.ok_or_else(|| {
+            Error::InvalidArgument(Details::from_message("the DPoP proof is not valid for this request"))
         })?;
-        self.mint(
+        self.mint_token(
             namespace,
             id,
             audience,
-            MintRequest { key_thumbprint: proven.thumbprint, ..MintRequest::default() },
+            MintRequest { key_thumbprint: verified.thumbprint, ..MintRequest::default() },
         )
         .await
     }
@@ -99,11 +99,12 @@ impl Client {
         audience: &str,
         certificate: &[u8],
     ) -> Result<AccessToken, Error> {
-        let binding = MintRequest { certificate_thumbprint: sha256(certificate), ..MintRequest::default() };
-        self.mint(namespace, id, audience, binding).await
+        let binding =
+            MintRequest { certificate_thumbprint: sha256_base64url(certificate), ..MintRequest::default() };
+        self.mint_token(namespace, id, audience, binding).await
     }
 
-    async fn mint(
+    async fn mint_token(
         &self,
         namespace: &str,
         id: &SessionId,
@@ -116,8 +117,8 @@ impl Client {
             audience: audience.to_owned(),
             ..binding
         };
-        let call = |mut node: Tokens, request| async move { node.mint(request).await };
-        self.ask_each_of(self.tokens_anywhere(), request, self.prepare_read(None, None), call)
+        let rpc = |mut node: TokenRpcClient, request| async move { node.mint(request).await };
+        self.send_unary_with_failover(self.token_clients(), request, self.prepare_read(None, None), rpc)
             .await
             .map(Into::into)
     }
@@ -143,9 +144,10 @@ impl Client {
             idempotency_key,
             ..RefreshRequest::default()
         };
-        let call = |mut node: Tokens, request| async move { node.refresh(request).await };
+        let rpc = |mut node: TokenRpcClient, request| async move { node.refresh(request).await };
         let settings = self.prepare_read(None, None);
-        let minted: MintResponse = self.ask_each_of(self.tokens_anywhere(), request, settings, call).await?;
+        let minted: MintResponse =
+            self.send_unary_with_failover(self.token_clients(), request, settings, rpc).await?;
         let id = SessionId::new(&minted.session_id);
         Ok((minted.into(), id))
     }
@@ -159,21 +161,27 @@ impl Client {
     }
 
     async fn get_keys(&self) -> Result<GetKeysResponse, Error> {
-        let call = |mut node: Tokens, request| async move { node.get_keys(request).await };
-        self.ask_each_of(self.tokens_anywhere(), GetKeysRequest {}, self.prepare_read(None, None), call).await
+        let rpc = |mut node: TokenRpcClient, request| async move { node.get_keys(request).await };
+        self.send_unary_with_failover(
+            self.token_clients(),
+            GetKeysRequest {},
+            self.prepare_read(None, None),
+            rpc,
+        )
+        .await
     }
 
     async fn is_token_active(&self, namespace: &str, token: &str) -> Result<bool, Error> {
         let request = IntrospectRequest { namespace: namespace.to_owned(), access_token: token.to_owned() };
-        let call = |mut node: Tokens, request| async move { node.introspect(request).await };
+        let rpc = |mut node: TokenRpcClient, request| async move { node.introspect(request).await };
         Ok(self
-            .ask_each_of(self.tokens_anywhere(), request, self.prepare_read(None, None), call)
+            .send_unary_with_failover(self.token_clients(), request, self.prepare_read(None, None), rpc)
             .await?
             .active)
     }
 }
 
 /// Returns the SHA-256 hash of `bytes` in base64url, the form that tokens and `DPoP` proofs use.
-fn sha256(bytes: &[u8]) -> String {
+fn sha256_base64url(bytes: &[u8]) -> String {
     URL_SAFE_NO_PAD.encode(digest(&SHA256, bytes))
 }

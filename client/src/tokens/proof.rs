@@ -11,13 +11,13 @@ use ring::digest::{SHA256, digest};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
-use super::sha256;
+use super::sha256_base64url;
 
 /// The maximum difference between a proof's creation time and the current time, in seconds.
-const OFF_S_MAX: u64 = 60;
+const CLOCK_SKEW_S_MAX: u64 = 60;
 /// The maximum number of proofs remembered for replay detection. This is enough for 8,700 requests per
 /// second.
-const SEEN_MAX: usize = 1 << 20;
+const REPLAY_CACHE_ENTRIES_MAX: usize = 1 << 20;
 /// The accepted signature algorithms. All are asymmetric, because a shared secret would let the verifier
 /// forge proofs.
 const ALGORITHMS: [(&str, Algorithm); 6] = [
@@ -49,14 +49,14 @@ impl std::fmt::Debug for KeyProof<'_> {
 }
 
 #[derive(Deserialize)]
-struct Header {
+struct ProofHeader {
     typ: String,
     alg: String,
     jwk: serde_json::Value,
 }
 
 #[derive(Deserialize)]
-struct Claims {
+struct ProofClaims {
     jti: String,
     htm: String,
     htu: String,
@@ -66,21 +66,21 @@ struct Claims {
 }
 
 /// The facts established by a valid `DPoP` proof.
-pub(super) struct Proven {
+pub(super) struct VerifiedProof {
     /// The thumbprint of the sender's public key (RFC 7638).
     pub(super) thumbprint: String,
     /// A hash of the key thumbprint and the `jti` claim, which identifies the proof for replay detection.
-    id: [u8; 32],
-    iat: u64,
+    replay_id: [u8; 32],
+    issued_at_s: u64,
 }
 
 impl KeyProof<'_> {
     /// Verifies the proof's signature, and checks that it matches this request, the current time and
     /// `access_token`. Returns `None` if any check fails.
-    pub(super) fn check(&self, access_token: Option<&str>, now_s: u64) -> Option<Proven> {
+    pub(super) fn verify(&self, access_token: Option<&str>, now_s: u64) -> Option<VerifiedProof> {
         let (signed, signature) = self.header.rsplit_once('.')?;
         let (header, claims) = signed.split_once('.')?;
-        let header: Header = decode_part(header)?;
+        let header: ProofHeader = decode_jwt_part(header)?;
         let (_, algorithm) = ALGORITHMS.into_iter().find(|(name, _)| *name == header.alg)?;
         // RFC 9449 forbids a private key (the `d` member) in the header. A key that was disclosed proves
         // nothing.
@@ -93,55 +93,56 @@ impl KeyProof<'_> {
             Jwk { common: CommonParameters::default(), algorithm: serde_json::from_value(header.jwk).ok()? };
         // The sender chooses `alg`, so require it to match the key type. This prevents algorithm confusion
         // attacks.
-        let fits_key = match jwk.algorithm {
+        let matches_key_type = match jwk.algorithm {
             AlgorithmParameters::EllipticCurve(_) => matches!(algorithm, Algorithm::ES256 | Algorithm::ES384),
             AlgorithmParameters::OctetKeyPair(_) => algorithm == Algorithm::EdDSA,
             AlgorithmParameters::RSA(_) => matches!(algorithm, Algorithm::RS256 | Algorithm::PS256),
             AlgorithmParameters::OctetKey(_) => false,
         };
-        let key = DecodingKey::from_jwk(&jwk).ok().filter(|_| fits_key)?;
+        let key = DecodingKey::from_jwk(&jwk).ok().filter(|_| matches_key_type)?;
         if !jsonwebtoken::crypto::verify(signature, signed.as_bytes(), &key, algorithm).ok()? {
             return None;
         }
-        let claims: Claims = decode_part(claims)?;
-        let is_of_token = access_token.is_none_or(|token| claims.ath == sha256(token.as_bytes()));
-        let is_good = is_of_token
+        let claims: ProofClaims = decode_jwt_part(claims)?;
+        let matches_token = access_token.is_none_or(|token| claims.ath == sha256_base64url(token.as_bytes()));
+        let is_valid = matches_token
             && !claims.jti.is_empty()
             && claims.htm == self.method
-            && place(&claims.htu)? == place(self.url)?
-            && claims.iat.abs_diff(now_s) <= OFF_S_MAX;
-        let thumbprint = thumbprint(&jwk)?;
-        let id =
+            && normalize_url(&claims.htu)? == normalize_url(self.url)?
+            && claims.iat.abs_diff(now_s) <= CLOCK_SKEW_S_MAX;
+        let thumbprint = jwk_thumbprint(&jwk)?;
+        let replay_id =
             digest(&SHA256, format!("{thumbprint} {}", claims.jti).as_bytes()).as_ref().try_into().ok()?;
-        is_good.then_some(Proven { thumbprint, id, iat: claims.iat })
+        is_valid.then_some(VerifiedProof { thumbprint, replay_id, issued_at_s: claims.iat })
     }
 }
 
 /// The proofs that were already used and may not have expired yet.
 #[derive(Default)]
-pub(super) struct Seen {
+pub(super) struct ReplayCache {
     /// Each proof's creation time in seconds since the Unix epoch, by replay ID.
     proofs: HashMap<[u8; 32], u64>,
     /// The cache size that triggers the next removal of expired proofs. It is twice the size after the last
     /// removal, which keeps the amortized cost constant.
-    prune_at: usize,
+    prune_threshold: usize,
 }
 
-impl Seen {
+impl ReplayCache {
     /// Records a proof, and returns true if this is its first use. Also returns false if the cache is full,
     /// because a replay could then go undetected.
-    pub(super) fn is_first(&mut self, proven: &Proven, now_s: u64) -> bool {
-        if self.proofs.len() >= self.prune_at {
-            self.proofs.retain(|_, iat| iat.saturating_add(OFF_S_MAX) >= now_s);
-            self.prune_at = (2 * self.proofs.len()).clamp(1_024, SEEN_MAX);
+    pub(super) fn record_first_use(&mut self, proof: &VerifiedProof, now_s: u64) -> bool {
+        if self.proofs.len() >= self.prune_threshold {
+            self.proofs.retain(|_, iat| iat.saturating_add(CLOCK_SKEW_S_MAX) >= now_s);
+            self.prune_threshold = (2 * self.proofs.len()).clamp(1_024, REPLAY_CACHE_ENTRIES_MAX);
         }
-        self.proofs.len() < SEEN_MAX && self.proofs.insert(proven.id, proven.iat).is_none()
+        self.proofs.len() < REPLAY_CACHE_ENTRIES_MAX
+            && self.proofs.insert(proof.replay_id, proof.issued_at_s).is_none()
     }
 }
 
 /// Normalizes a URL for comparison with the `htu` claim. Removes the query, the fragment and a default port,
 /// and lowercases the host.
-fn place(url: &str) -> Option<http::Uri> {
+fn normalize_url(url: &str) -> Option<http::Uri> {
     let url = url.split(['?', '#']).next()?;
     let uri: http::Uri = url.parse().ok()?;
     let mut parts = uri.into_parts();
@@ -151,13 +152,13 @@ fn place(url: &str) -> Option<http::Uri> {
     http::Uri::from_parts(parts).ok()
 }
 
-fn decode_part<T: DeserializeOwned>(part: &str) -> Option<T> {
+fn decode_jwt_part<T: DeserializeOwned>(part: &str) -> Option<T> {
     serde_json::from_slice(&URL_SAFE_NO_PAD.decode(part).ok()?).ok()
 }
 
 /// Computes a key's JWK thumbprint (RFC 7638), which is the hash of its required members in alphabetical
 /// order.
-fn thumbprint(jwk: &Jwk) -> Option<String> {
+fn jwk_thumbprint(jwk: &Jwk) -> Option<String> {
     let text = |value: &str| serde_json::to_string(value).ok();
     let members = match &jwk.algorithm {
         AlgorithmParameters::EllipticCurve(key) => {
@@ -173,7 +174,7 @@ fn thumbprint(jwk: &Jwk) -> Option<String> {
         }
         AlgorithmParameters::OctetKey(_) => return None,
     };
-    Some(sha256(members.as_bytes()))
+    Some(sha256_base64url(members.as_bytes()))
 }
 
 #[cfg(test)]
@@ -181,61 +182,71 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::tokens::sender::Sender;
+    use crate::tokens::sender::ProofSigner;
 
     const NOW_S: u64 = 1_800_000_000;
     const URL: &str = "https://orders.example/v1/orders";
 
-    fn claims(change: &dyn Fn(&mut Value)) -> Value {
+    fn claims_with(change: &dyn Fn(&mut Value)) -> Value {
         let mut claims =
-            json!({ "jti": "1", "htm": "POST", "htu": URL, "iat": NOW_S, "ath": sha256(b"token") });
+            json!({ "jti": "1", "htm": "POST", "htu": URL, "iat": NOW_S, "ath": sha256_base64url(b"token") });
         change(&mut claims);
         claims
     }
 
-    fn check(header: &str) -> Option<Proven> {
+    fn verify_proof(header: &str) -> Option<VerifiedProof> {
         let url = "https://Orders.example:443/v1/orders?page=2";
-        KeyProof { header, method: "POST", url }.check(Some("token"), NOW_S)
+        KeyProof { header, method: "POST", url }.verify(Some("token"), NOW_S)
     }
 
     #[test]
-    fn a_proof_is_good_for_one_request_with_one_token_at_one_time() {
-        let sender = Sender::new();
-        let proof = |change: &dyn Fn(&mut Value)| sender.proof("dpop+jwt", claims(change));
-        assert!(check(&proof(&|_| {})).is_some());
-        assert!(check(&sender.proof("JWT", claims(&|_| {}))).is_none());
+    fn proof_must_match_request_token_and_time() {
+        let sender = ProofSigner::new();
+        let proof = |change: &dyn Fn(&mut Value)| sender.sign_proof("dpop+jwt", claims_with(change));
+        assert!(verify_proof(&proof(&|_| {})).is_some());
+        assert!(verify_proof(&sender.sign_proof("JWT", claims_with(&|_| {}))).is_none());
         for (name, wrong) in [
             ("jti", json!("")),
             ("htm", json!("GET")),
             ("htu", json!("https://orders.example/v1/invoices")),
             ("htu", json!("http://orders.example/v1/orders")),
             ("htu", json!("/v1/orders")),
-            ("iat", json!(NOW_S - OFF_S_MAX - 1)),
-            ("iat", json!(NOW_S + OFF_S_MAX + 1)),
-            ("ath", json!(sha256(b"another token"))),
+            ("iat", json!(NOW_S - CLOCK_SKEW_S_MAX - 1)),
+            ("iat", json!(NOW_S + CLOCK_SKEW_S_MAX + 1)),
+            ("ath", json!(sha256_base64url(b"another token"))),
         ] {
             let without = proof(&|claims| drop(claims.as_object_mut().unwrap().remove(name)));
-            assert!(check(&without).is_none(), "without {name}");
-            assert!(check(&proof(&|claims| claims[name] = wrong.clone())).is_none(), "{name}: {wrong}");
+            assert!(verify_proof(&without).is_none(), "without {name}");
+            assert!(
+                verify_proof(&proof(&|claims| claims[name] = wrong.clone())).is_none(),
+                "{name}: {wrong}"
+            );
         }
     }
 
     #[test]
-    fn a_proof_that_another_key_has_signed_is_refused() {
-        let (sender, thief) = (Sender::new(), Sender::new());
-        let forged = Sender { key: thief.key, jwk: sender.jwk };
-        assert!(check(&forged.proof("dpop+jwt", claims(&|_| {}))).is_none());
+    fn rejects_proof_signed_by_another_key() {
+        let sender = ProofSigner::new();
+        let thief = ProofSigner::new();
+        let forged = ProofSigner { private_key: thief.private_key, jwk: sender.jwk };
+        assert!(verify_proof(&forged.sign_proof("dpop+jwt", claims_with(&|_| {}))).is_none());
     }
 
     #[test]
-    fn a_proof_is_good_once() {
-        let (sender, mut seen) = (Sender::new(), Seen::default());
-        let first = check(&sender.proof("dpop+jwt", claims(&|_| {}))).unwrap();
-        let second = check(&sender.proof("dpop+jwt", claims(&|claims| claims["jti"] = json!("2")))).unwrap();
-        assert!(seen.is_first(&first, NOW_S) && !seen.is_first(&first, NOW_S));
-        assert!(seen.is_first(&second, NOW_S));
-        seen.prune_at = 0;
-        assert!(seen.is_first(&second, NOW_S + 2 * OFF_S_MAX), "it is over, and no longer kept in mind");
+    fn rejects_replayed_proof() {
+        let sender = ProofSigner::new();
+        let mut cache = ReplayCache::default();
+        let first = verify_proof(&sender.sign_proof("dpop+jwt", claims_with(&|_| {}))).unwrap();
+        let second =
+            verify_proof(&sender.sign_proof("dpop+jwt", claims_with(&|claims| claims["jti"] = json!("2"))))
+                .unwrap();
+        assert!(cache.record_first_use(&first, NOW_S) && !cache.record_first_use(&first, NOW_S));
+        assert!(cache.record_first_use(&second, NOW_S));
+        cache.prune_threshold = 0;
+        assert!(
+            cache.record_first_use(&second, NOW_S + 2 * CLOCK_SKEW_S_MAX),
+            "it is over, and no longer kept in mind"
+        );
     }
 
     /// The proof and the expected thumbprint were generated by the `openid-client` 6.9 library.
@@ -249,20 +260,20 @@ mod tests {
             zTnBCVS1BIn0.VGbkdfEVx8zd9P8XSiQDnDhecC0-MC1iEPd2dD062pZbSDyLMDW9GsHGymTYo1zZ3L0MOGxMUG1i1DQx94Y\
             wDA";
         let check =
-            |header| KeyProof { header, method: "POST", url: URL }.check(Some("token"), 1_798_283_873);
+            |header| KeyProof { header, method: "POST", url: URL }.verify(Some("token"), 1_798_283_873);
         assert_eq!(check(PROOF).unwrap().thumbprint, "wf5J4UijIzy9VwEL2GvAv_IoJFbewNUoYDCQ20RbQZI");
         assert!(check(&PROOF.replace(".VGbk", ".VGbl")).is_none());
     }
 
     /// The key and its thumbprint come from RFC 9449, sections 4.2 and 6.1.
     #[test]
-    fn a_thumbprint_is_as_the_standard_has_it() {
+    fn thumbprint_matches_rfc_example() {
         let jwk = json!({
             "kty": "EC", "crv": "P-256",
             "x": "l8tFrhx-34tV3hRICRDY9zCkDlpBhF42UQUfWVAWBFs",
             "y": "9VE4jf_Ok_o64zbTTlcuNJajHmt6v9TDVrU0CdvGRDA",
         });
         let jwk: Jwk = serde_json::from_value(jwk).unwrap();
-        assert_eq!(thumbprint(&jwk).as_deref(), Some("0ZcOCORZNYy-DWpqq30jZyJGHTN0d2HglBV3uiguA4I"));
+        assert_eq!(jwk_thumbprint(&jwk).as_deref(), Some("0ZcOCORZNYy-DWpqq30jZyJGHTN0d2HglBV3uiguA4I"));
     }
 }

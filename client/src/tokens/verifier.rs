@@ -10,9 +10,9 @@ use parking_lot::{Mutex, RwLock};
 use serde::Deserialize;
 use tokio::sync::oneshot;
 
-use super::ends::Ends;
-use super::proof::{KeyProof, Seen};
-use super::sha256;
+use super::proof::{KeyProof, ReplayCache};
+use super::revocations::RevocationList;
+use super::sha256_base64url;
 use crate::client::Client;
 use crate::error::Error;
 use crate::runtime;
@@ -20,9 +20,9 @@ use crate::watch::Watch;
 
 /// How often the public keys are reloaded. The interval is short because, when an operator replaces a stolen
 /// key, the new key is published only minutes before it is used.
-const KEYS_AGE_MAX: Duration = Duration::from_secs(10);
+const KEY_REFRESH_INTERVAL: Duration = Duration::from_secs(10);
 /// The delay between attempts to resubscribe to the change feed.
-const PAUSE: Duration = Duration::from_secs(1);
+const RESUBSCRIBE_DELAY: Duration = Duration::from_secs(1);
 
 /// The claims of an access token. Times are in seconds since the Unix epoch.
 #[derive(Clone, Debug, Deserialize, PartialEq, Eq)]
@@ -92,23 +92,23 @@ pub enum TokenRefused {
 /// # }
 /// ```
 pub struct TokenVerifier {
-    shared: Arc<Shared>,
-    _alive: oneshot::Sender<()>,
+    state: Arc<VerifierState>,
+    _shutdown_tx: oneshot::Sender<()>,
 }
 
 /// The state that a `TokenVerifier` shares with its background task.
-struct Shared {
+struct VerifierState {
     client: Client,
     namespace: String,
     audience: String,
     issuer: String,
-    keys: RwLock<Keys>,
-    ends: RwLock<Ends>,
-    proofs: Mutex<Seen>,
+    keys: RwLock<VerificationKeys>,
+    revocations: RwLock<RevocationList>,
+    replay_cache: Mutex<ReplayCache>,
 }
 
 /// Public keys by key ID (`kid`), each with the only algorithm that it may be used with.
-type Keys = HashMap<String, (Algorithm, DecodingKey)>;
+type VerificationKeys = HashMap<String, (Algorithm, DecodingKey)>;
 
 impl Client {
     /// Creates a verifier for the namespace's tokens that are issued for `audience`. Startup waits up to one
@@ -119,35 +119,35 @@ impl Client {
     pub async fn token_verifier(&self, namespace: &str, audience: &str) -> Result<TokenVerifier, Error> {
         let watch = self.watch(namespace).revocations_only().await?;
         // Subscribe first, so that the feed covers every revocation after the time in this response.
-        let told = self.get_keys().await?;
-        let began_ms =
-            if told.answered_at_ms > 0 { told.answered_at_ms } else { self.nodes_clock().now_ms() };
+        let response = self.get_keys().await?;
+        let feed_started_ms =
+            if response.answered_at_ms > 0 { response.answered_at_ms } else { self.cluster_clock().now_ms() };
         // Token timestamps are whole seconds. Wait for the next second, so that tokens issued from now on
         // need no confirmation.
-        tokio::time::sleep(Duration::from_millis(1_000 - began_ms % 1_000)).await;
-        let shared = Arc::new(Shared {
+        tokio::time::sleep(Duration::from_millis(1_000 - feed_started_ms % 1_000)).await;
+        let state = Arc::new(VerifierState {
             client: self.clone(),
             namespace: namespace.to_owned(),
             audience: audience.to_owned(),
             issuer: format!("sojourn://{}", self.cluster_id()),
-            keys: RwLock::new(keys(&told.jwks)?),
-            ends: RwLock::new(Ends::since(began_ms)),
-            proofs: Mutex::default(),
+            keys: RwLock::new(parse_key_set(&response.jwks)?),
+            revocations: RwLock::new(RevocationList::new(feed_started_ms)),
+            replay_cache: Mutex::default(),
         });
-        let (alive, ended) = oneshot::channel();
-        let following = shared.clone();
+        let (shutdown_tx, shutdown_rx) = oneshot::channel();
+        let task_state = state.clone();
         runtime::spawn(async move {
             tokio::select! {
-                _ = ended => {}
-                () = following.follow(watch) => {}
-                () = following.keep_up() => {}
+                _ = shutdown_rx => {}
+                () = task_state.follow_revocations(watch) => {}
+                () = task_state.refresh_keys_and_prune() => {}
             }
         });
-        Ok(TokenVerifier { shared, _alive: alive })
+        Ok(TokenVerifier { state, _shutdown_tx: shutdown_tx })
     }
 }
 
-fn keys(set: &str) -> Result<Keys, Error> {
+fn parse_key_set(set: &str) -> Result<VerificationKeys, Error> {
     let set: JwkSet = serde_json::from_str(set).map_err(|_| Error::protocol("the key set is malformed"))?;
     let key = |jwk: &Jwk| {
         let algorithm = match jwk.common.key_algorithm? {
@@ -166,7 +166,7 @@ impl TokenVerifier {
     /// # Errors
     /// Fails if the token is not valid, or if it is bound to a key or certificate.
     pub fn verify(&self, token: &str) -> Result<Claims, TokenRefused> {
-        Some(self.of_live_session(token)?)
+        Some(self.verify_unrevoked(token)?)
             .filter(|claims| claims.cnf.is_empty())
             .ok_or(TokenRefused::Unproven)
     }
@@ -177,8 +177,9 @@ impl TokenVerifier {
     /// # Errors
     /// Fails if the token is not valid, or if it is not bound to this certificate.
     pub fn verify_with_certificate(&self, token: &str, certificate: &[u8]) -> Result<Claims, TokenRefused> {
-        let is_bound_to_it = |claims: &Claims| claims.cnf.get("x5t#S256") == Some(&sha256(certificate));
-        Some(self.of_live_session(token)?).filter(is_bound_to_it).ok_or(TokenRefused::Unproven)
+        let is_bound_to_certificate =
+            |claims: &Claims| claims.cnf.get("x5t#S256") == Some(&sha256_base64url(certificate));
+        Some(self.verify_unrevoked(token)?).filter(is_bound_to_certificate).ok_or(TokenRefused::Unproven)
     }
 
     /// Checks with a node if the token would be rejected as [`TokenRefused::Unconfirmed`]. If its session is
@@ -188,45 +189,46 @@ impl TokenVerifier {
     /// # Errors
     /// Fails if no node responds in time, or if this client has no grant to read the namespace.
     pub async fn confirm(&self, token: &str) -> Result<(), Error> {
-        let Shared { client, namespace, ends, .. } = &*self.shared;
+        let VerifierState { client, namespace, revocations, .. } = &*self.state;
         // Read this before sending the request, so that a feed gap during the request invalidates the
         // confirmation.
-        let told_since_ms = ends.read().told_since_ms;
-        let is_unconfirmed = |claims: &Claims| ends.read().judge(claims) == Err(TokenRefused::Unconfirmed);
-        if let Some(claims) = self.signed(token).ok().filter(is_unconfirmed)
+        let told_since_ms = revocations.read().complete_since_ms;
+        let is_unconfirmed =
+            |claims: &Claims| revocations.read().check_token(claims) == Err(TokenRefused::Unconfirmed);
+        if let Some(claims) = self.decode_and_validate(token).ok().filter(is_unconfirmed)
             && client.is_token_active(namespace, token).await?
         {
-            ends.write().confirm(claims.sid, told_since_ms);
+            revocations.write().confirm(claims.sid, told_since_ms);
         }
         Ok(())
     }
 
-    fn of_live_session(&self, token: &str) -> Result<Claims, TokenRefused> {
-        let claims = self.signed(token)?;
-        self.shared.ends.read().judge(&claims)?;
+    fn verify_unrevoked(&self, token: &str) -> Result<Claims, TokenRefused> {
+        let claims = self.decode_and_validate(token)?;
+        self.state.revocations.read().check_token(&claims)?;
         Ok(claims)
     }
 
     /// Checks a token's signature, issuer, audience, namespace and expiry, and returns its claims. Does not
     /// check for revocation.
-    fn signed(&self, token: &str) -> Result<Claims, TokenRefused> {
-        let shared = &self.shared;
+    fn decode_and_validate(&self, token: &str) -> Result<Claims, TokenRefused> {
+        let state = &self.state;
         let header = jsonwebtoken::decode_header(token).map_err(|_| TokenRefused::Invalid)?;
-        let key = header.kid.and_then(|kid| shared.keys.read().get(&kid).cloned());
+        let key = header.kid.and_then(|kid| state.keys.read().get(&kid).cloned());
         let (algorithm, key) =
             key.filter(|_| header.typ.as_deref() == Some("at+jwt")).ok_or(TokenRefused::Invalid)?;
-        let mut rules = Validation::new(algorithm);
-        rules.set_issuer(&[&shared.issuer]);
-        rules.set_audience(&[&shared.audience]);
+        let mut validation = Validation::new(algorithm);
+        validation.set_issuer(&[&state.issuer]);
+        validation.set_audience(&[&state.audience]);
         // Expiry is checked below, against the estimated cluster time.
-        rules.validate_exp = false;
+        validation.validate_exp = false;
         let decoded =
-            jsonwebtoken::decode::<Claims>(token, &key, &rules).map_err(|_| TokenRefused::Invalid)?;
+            jsonwebtoken::decode::<Claims>(token, &key, &validation).map_err(|_| TokenRefused::Invalid)?;
         let claims = decoded.claims;
-        if claims.namespace != shared.namespace {
+        if claims.namespace != state.namespace {
             return Err(TokenRefused::Invalid);
         }
-        if claims.exp.saturating_mul(1_000) <= shared.client.nodes_clock().now_ms() {
+        if claims.exp.saturating_mul(1_000) <= state.client.cluster_clock().now_ms() {
             return Err(TokenRefused::Expired);
         }
         Ok(claims)
@@ -239,26 +241,26 @@ impl TokenVerifier {
     /// Fails if the token is not valid, if it is not bound to the proof's key, or if the proof does not match
     /// this request.
     pub fn verify_with_proof(&self, token: &str, proof: &KeyProof<'_>) -> Result<Claims, TokenRefused> {
-        let claims = self.of_live_session(token)?;
-        let now_s = self.shared.client.nodes_clock().now_ms() / 1_000;
-        let proven = proof.check(Some(token), now_s).ok_or(TokenRefused::Unproven)?;
-        let is_bound_to_it = claims.cnf.get("jkt") == Some(&proven.thumbprint);
+        let claims = self.verify_unrevoked(token)?;
+        let now_s = self.state.client.cluster_clock().now_ms() / 1_000;
+        let verified = proof.verify(Some(token), now_s).ok_or(TokenRefused::Unproven)?;
+        let is_bound_to_key = claims.cnf.get("jkt") == Some(&verified.thumbprint);
         // Record the proof only if the token is bound to its key, so that other senders cannot fill the
         // replay cache.
-        if is_bound_to_it && self.shared.proofs.lock().is_first(&proven, now_s) {
+        if is_bound_to_key && self.state.replay_cache.lock().record_first_use(&verified, now_s) {
             return Ok(claims);
         }
         Err(TokenRefused::Unproven)
     }
 }
 
-impl Shared {
-    async fn follow(&self, mut watch: Watch) {
+impl VerifierState {
+    async fn follow_revocations(&self, mut watch: Watch) {
         loop {
             while let Some(Ok(events)) = watch.next().await {
-                let now_ms = self.client.nodes_clock().now_ms();
-                let mut ends = self.ends.write();
-                events.iter().for_each(|event| ends.heed(event, now_ms));
+                let now_ms = self.client.cluster_clock().now_ms();
+                let mut revocations = self.revocations.write();
+                events.iter().for_each(|event| revocations.apply_event(event, now_ms));
             }
             // Resume from the cursor, so that revocations during the outage are still delivered.
             let cursor = watch.cursor();
@@ -268,16 +270,16 @@ impl Shared {
                     Ok(watch) => break watch,
                     Err(error) => tracing::debug!(%error, "failed to reconnect to the change feed"),
                 }
-                tokio::time::sleep(PAUSE).await;
+                tokio::time::sleep(RESUBSCRIBE_DELAY).await;
             };
         }
     }
 
-    async fn keep_up(&self) {
+    async fn refresh_keys_and_prune(&self) {
         loop {
-            tokio::time::sleep(KEYS_AGE_MAX).await;
-            self.ends.write().forget_old(self.client.nodes_clock().now_ms());
-            match self.client.token_keys().await.and_then(|set| keys(&set)) {
+            tokio::time::sleep(KEY_REFRESH_INTERVAL).await;
+            self.revocations.write().prune_expired(self.client.cluster_clock().now_ms());
+            match self.client.token_keys().await.and_then(|set| parse_key_set(&set)) {
                 Ok(keys) => *self.keys.write() = keys,
                 Err(error) => {
                     tracing::warn!(%error, "failed to refresh token keys; keeping the previous ones")

@@ -97,17 +97,17 @@ impl<B, S: Service<Request<B>>> Service<Request<B>> for Inside<S> {
 
 /// Shortens the current request's session expiry to the lifetime that the node granted. `tower-sessions`
 /// builds the cookie from that expiry after the save. Does nothing unless the application uses `CookieAge`.
-pub(super) fn limit(expires_after_ms: u64) {
-    let lasts = Duration::milliseconds(i64::try_from(expires_after_ms).unwrap_or(i64::MAX));
-    let correct = |session: &Session| {
-        let asked = match session.expiry() {
-            Some(Expiry::OnInactivity(asked)) => asked,
+pub(super) fn cap_session_expiry(expires_after_ms: u64) {
+    let granted = Duration::milliseconds(i64::try_from(expires_after_ms).unwrap_or(i64::MAX));
+    let shorten = |session: &Session| {
+        let requested = match session.expiry() {
+            Some(Expiry::OnInactivity(requested)) => requested,
             Some(Expiry::AtDateTime(end)) => end - OffsetDateTime::now_utc(),
             Some(Expiry::OnSessionEnd) | None => return,
         };
-        if asked > lasts + Duration::SECOND {
-            session.set_expiry(Some(Expiry::OnInactivity(lasts)));
+        if requested > granted + Duration::SECOND {
+            session.set_expiry(Some(Expiry::OnInactivity(granted)));
         }
     };
-    let _ = SESSION.try_with(|slot| slot.get().map(correct));
+    let _ = SESSION.try_with(|slot| slot.get().map(shorten));
 }

@@ -1,10 +1,10 @@
 //! A Sojourn-backed session store for the `tower-sessions` crate.
 
 mod cookie_age;
-mod known;
-mod logouts;
+mod fingerprint;
+mod logout_retries;
 mod record;
-mod saves;
+mod save_history;
 
 use std::fmt;
 use std::sync::Arc;
@@ -18,16 +18,16 @@ use tower_sessions::session_store;
 use crate::client::Client;
 use crate::error::Error;
 use crate::model::SessionId;
-use known::Known;
-use logouts::Logouts;
-use record::{Base, content, record_of, take_base};
-use saves::Saves;
+use fingerprint::SessionFingerprint;
+use logout_retries::LogoutRetries;
+use record::{Baseline, initial_changes, record_from_session, take_baseline};
+use save_history::SaveHistory;
 
 pub use cookie_age::CookieAge;
 
 /// The maximum number of session IDs to try when creating a session. `tower-sessions` generates 128 random
 /// bits, so even one collision is very unlikely.
-const COLLISIONS_MAX: usize = 3;
+const CREATE_ATTEMPTS_MAX: usize = 3;
 const DELETE_REASON: &str = "deleted";
 
 /// A session store for [`tower_sessions`], backed by Sojourn.
@@ -71,8 +71,8 @@ pub struct SojournStore {
     client: Client,
     namespace: String,
     absolute_timeout_ms: Option<u64>,
-    saves: Arc<Saves>,
-    logouts: Arc<Logouts>,
+    save_history: Arc<SaveHistory>,
+    logout_retries: Arc<LogoutRetries>,
 }
 
 impl SojournStore {
@@ -83,8 +83,8 @@ impl SojournStore {
             client,
             namespace: namespace.into(),
             absolute_timeout_ms: None,
-            saves: Arc::default(),
-            logouts: Arc::default(),
+            save_history: Arc::default(),
+            logout_retries: Arc::default(),
         }
     }
 
@@ -98,24 +98,24 @@ impl SojournStore {
         self
     }
 
-    async fn create_once(&self, record: &Record, loaded: &Base) -> Result<(), Error> {
+    async fn try_create(&self, record: &Record, loaded: &Baseline) -> Result<(), Error> {
         let idle_ms = remaining_ms(record.expiry_date);
         let created = self
             .client
             .create(&self.namespace)
-            .adopted_id(&id_of(&record.id))
+            .adopted_id(&to_session_id(&record.id))
             .idle_timeout_ms(idle_ms)
             .absolute_timeout_ms(self.absolute_timeout_ms.map_or(u64::MAX, |ms| ms.max(idle_ms)))
             .clamp_timeouts()
-            .changes(content(loaded, &record.data)?);
+            .changes(initial_changes(loaded, &record.data)?);
         let session = created.await?.session;
-        cookie_age::limit(session.expires_at_ms.saturating_sub(session.last_seen_ms));
+        cookie_age::cap_session_expiry(session.expires_at_ms.saturating_sub(session.last_seen_ms));
         Ok(())
     }
 
-    async fn load_live(&self, id: &Id) -> Result<Option<Record>, Error> {
-        match self.client.get(&self.namespace, &id_of(id)).await {
-            Ok(read) => record_of(*id, &read.session).map(Some),
+    async fn load_if_live(&self, id: &Id) -> Result<Option<Record>, Error> {
+        match self.client.get(&self.namespace, &to_session_id(id)).await {
+            Ok(read) => record_from_session(*id, &read.session).map(Some),
             Err(error) if error.is_gone() => Ok(None),
             Err(error) => Err(error),
         }
@@ -123,46 +123,47 @@ impl SojournStore {
 
     async fn save_changes(&self, record: &Record) -> Result<(), Error> {
         let mut data = record.data.clone();
-        let loaded = take_base(&mut data);
+        let loaded = take_baseline(&mut data);
         // Compare against this request's previous save if there was one, and otherwise against what it
         // loaded.
-        let known = match (self.saves.last(record), loaded) {
+        let fingerprint = match (self.save_history.last_saved(record), loaded) {
             (Some(saved), _) => saved,
-            (None, Some(base)) => Arc::new(Known::of(&base.data, base.idle_timeout_ms)),
+            (None, Some(base)) => Arc::new(SessionFingerprint::new(&base.data, base.idle_timeout_ms)),
             // The application cleared the record, which also removed the baseline. Compare against the stored
             // session instead.
-            (None, None) => Arc::new(self.current(&record.id).await?),
+            (None, None) => Arc::new(self.fetch_fingerprint(&record.id).await?),
         };
-        let changes = known.changes_to(&data)?;
-        let (id, idle_timeout_ms) = (id_of(&record.id), remaining_ms(record.expiry_date));
+        let changes = fingerprint.changes_to(&data)?;
+        let id = to_session_id(&record.id);
+        let idle_timeout_ms = remaining_ms(record.expiry_date);
         // Send the idle timeout only if this request changed it, so that a concurrent request's change is not
         // overwritten.
-        let is_changed = idle_timeout_ms != known.idle_timeout_ms;
-        let is_noted = is_changed || !changes.is_empty();
+        let timeout_changed = idle_timeout_ms != fingerprint.idle_timeout_ms;
+        let should_record = timeout_changed || !changes.is_empty();
         let saved = if changes.is_empty() {
             let touch = self.client.touch(&self.namespace, &id);
-            let touch = if is_changed { touch.idle_timeout_ms(idle_timeout_ms) } else { touch };
-            touch.respond().await.map(|touched| touched.expires_after_ms)
+            let touch = if timeout_changed { touch.idle_timeout_ms(idle_timeout_ms) } else { touch };
+            touch.send_raw().await.map(|touched| touched.expires_after_ms)
         } else {
             let update = self.client.update(&self.namespace, &id, changes).touch();
-            let update = if is_changed { update.idle_timeout_ms(idle_timeout_ms) } else { update };
-            update.respond().await.map(|updated| updated.expires_after_ms)
+            let update = if timeout_changed { update.idle_timeout_ms(idle_timeout_ms) } else { update };
+            update.send_raw().await.map(|updated| updated.expires_after_ms)
         };
         // A partial success was still applied, so the next save must not write these changes again.
-        if is_noted && matches!(saved, Ok(_) | Err(Error::Partial(_))) {
-            self.saves.note(record, Known::of(&data, idle_timeout_ms));
+        if should_record && matches!(saved, Ok(_) | Err(Error::Partial(_))) {
+            self.save_history.record_save(record, SessionFingerprint::new(&data, idle_timeout_ms));
         }
         // Nodes of the first release report 0, which means unknown.
         if let expires_after_ms @ 1.. = saved? {
-            cookie_age::limit(expires_after_ms);
+            cookie_age::cap_session_expiry(expires_after_ms);
         }
         Ok(())
     }
 
-    async fn current(&self, id: &Id) -> Result<Known, Error> {
-        let read = self.client.get(&self.namespace, &id_of(id)).await?;
-        let base = Base::of(&read.session);
-        Ok(Known::of(&base.data, base.idle_timeout_ms))
+    async fn fetch_fingerprint(&self, id: &Id) -> Result<SessionFingerprint, Error> {
+        let read = self.client.get(&self.namespace, &to_session_id(id)).await?;
+        let baseline = Baseline::from_session(&read.session);
+        Ok(SessionFingerprint::new(&baseline.data, baseline.idle_timeout_ms))
     }
 }
 
@@ -171,59 +172,64 @@ impl SessionStore for SojournStore {
     async fn create(&self, record: &mut Record) -> session_store::Result<()> {
         // After an ID change, the new session needs all of the data. The old baseline is used only to
         // preserve the original encoding of unchanged values.
-        let loaded = take_base(&mut record.data).unwrap_or_default();
-        self.saves.forget(record);
-        for _ in 0..COLLISIONS_MAX {
-            match self.create_once(record, &loaded).await {
+        let loaded = take_baseline(&mut record.data).unwrap_or_default();
+        self.save_history.remove(record);
+        for _ in 0..CREATE_ATTEMPTS_MAX {
+            match self.try_create(record, &loaded).await {
                 Err(Error::AlreadyExists) => record.id = Id::default(),
-                Err(error) => return Err(failed(&error)),
+                Err(error) => return Err(to_store_error(&error)),
                 Ok(()) => {
-                    let base = Base::written(&loaded, &record.data, remaining_ms(record.expiry_date));
-                    base.put(&mut record.data).map_err(|error| failed(&error))?;
+                    let baseline =
+                        Baseline::after_create(&loaded, &record.data, remaining_ms(record.expiry_date));
+                    baseline.embed_in(&mut record.data).map_err(|error| to_store_error(&error))?;
                     return Ok(());
                 }
             }
         }
-        Err(failed(&Error::AlreadyExists))
+        Err(to_store_error(&Error::AlreadyExists))
     }
 
     async fn save(&self, record: &Record) -> session_store::Result<()> {
-        self.save_changes(record).await.map_err(|error| failed(&error))
+        self.save_changes(record).await.map_err(|error| to_store_error(&error))
     }
 
     async fn load(&self, id: &Id) -> session_store::Result<Option<Record>> {
-        self.load_live(id).await.map_err(|error| failed(&error))
+        self.load_if_live(id).await.map_err(|error| to_store_error(&error))
     }
 
     async fn delete(&self, id: &Id) -> session_store::Result<()> {
-        match self.client.revoke(&self.namespace, &id_of(id), DELETE_REASON).await {
+        match self.client.revoke(&self.namespace, &to_session_id(id), DELETE_REASON).await {
             Ok(_) | Err(Error::NotFound | Error::Revoked(_)) => Ok(()),
             Err(Error::NotYet(_)) => {
                 // This region does not know the session and cannot reach the others. Failing here would also
                 // break logins, which delete the old ID, so retry in the background.
-                self.logouts.repeat(self.client.clone(), self.namespace.clone(), id_of(id));
+                self.logout_retries.spawn_retry(
+                    self.client.clone(),
+                    self.namespace.clone(),
+                    to_session_id(id),
+                );
                 Ok(())
             }
-            Err(error) => Err(failed(&error)),
+            Err(error) => Err(to_store_error(&error)),
         }
     }
 }
 
-fn failed(error: &Error) -> session_store::Error {
+fn to_store_error(error: &Error) -> session_store::Error {
     match error {
         Error::LimitExceeded(_) => session_store::Error::Encode(error.to_string()),
         _ => session_store::Error::Backend(error.to_string()),
     }
 }
 
-fn id_of(id: &Id) -> SessionId {
+fn to_session_id(id: &Id) -> SessionId {
     SessionId::from(id.to_string())
 }
 
 /// Returns the time until `expiry` in milliseconds, rounded up to whole seconds and at least one second. The
 /// rounding makes an unchanged expiry duration compare equal on the next save.
-fn remaining_ms(then: OffsetDateTime) -> u64 {
-    let remaining_ms = (then - OffsetDateTime::now_utc()).whole_milliseconds();
+fn remaining_ms(expiry: OffsetDateTime) -> u64 {
+    let remaining_ms = (expiry - OffsetDateTime::now_utc()).whole_milliseconds();
     u64::try_from(remaining_ms).unwrap_or_default().div_ceil(1_000).max(1).saturating_mul(1_000)
 }
 

@@ -14,7 +14,7 @@ use tonic::transport::{Channel, Endpoint, Uri};
 use tower::service_fn;
 
 use super::connector::{Connection, Connector};
-use super::identity::Expected;
+use super::identity::ExpectedIdentity;
 use super::tls::Credentials;
 use crate::config::{ClientConfig, ConfigError, TlsConfig};
 
@@ -56,7 +56,7 @@ impl Dialer {
     ///
     /// # Errors
     /// Fails if a certificate or the key is invalid. The previous certificates then stay in use.
-    pub(crate) fn renew(&self, tls: &TlsConfig) -> Result<(), ConfigError> {
+    pub(crate) fn reload_credentials(&self, tls: &TlsConfig) -> Result<(), ConfigError> {
         let renewed = Arc::new(Credentials::parse(tls)?);
         *self.credentials.write() = renewed;
         Ok(())
@@ -64,18 +64,21 @@ impl Dialer {
 
     /// Returns a channel that connects on first use and reconnects after a failure. If `node` is set, the
     /// server's certificate must have that region and name.
-    pub(crate) fn channel(&self, address: &str, node: Option<(String, String)>) -> Channel {
+    pub(crate) fn channel(&self, address: &str, region_and_name: Option<(String, String)>) -> Channel {
         let target = self.address_overrides.get(address).map_or(address, String::as_str).to_owned();
-        let expected = Expected { cluster_id: self.cluster_id.clone(), node };
-        let (connector, limit) = (self.connector.clone(), self.connect_timeout);
+        let expected = ExpectedIdentity { cluster_id: self.cluster_id.clone(), region_and_name };
+        let connector = self.connector.clone();
+        let timeout = self.connect_timeout;
         let credentials = self.credentials.clone();
-        endpoint().connect_with_connector_lazy(service_fn(move |_: Uri| {
-            let (connector, target) = (connector.clone(), target.clone());
+        base_endpoint().connect_with_connector_lazy(service_fn(move |_: Uri| {
+            let connector = connector.clone();
+            let target = target.clone();
             // Read the credentials for each connection, so that a reconnection uses reloaded certificates.
-            let tls = credentials.read().towards(expected.clone());
+            let tls = credentials.read().client_config_for(expected.clone());
             async move {
                 let tls = TlsConnector::from(Arc::new(tls.map_err(io::Error::other)?));
-                let secure = sojourn_net::redial_if_stale(limit, || connect(&*connector, &tls, &target));
+                let secure =
+                    sojourn_net::redial_if_stale(timeout, || connect_tls(&*connector, &tls, &target));
                 secure.await.map(TokioIo::new).map_err(|error| {
                     io::Error::new(error.kind(), format!("cannot connect to {target}: {error}"))
                 })
@@ -84,12 +87,16 @@ impl Dialer {
     }
 }
 
-async fn connect(connector: &dyn Connector, tls: &TlsConnector, target: &str) -> io::Result<SecureStream> {
+async fn connect_tls(
+    connector: &dyn Connector,
+    tls: &TlsConnector,
+    target: &str,
+) -> io::Result<SecureStream> {
     let stream = connector.connect(target).await?;
     tls.connect(server_name(target), stream).await
 }
 
-fn endpoint() -> Endpoint {
+fn base_endpoint() -> Endpoint {
     // This URL only sets the authority of requests. The custom connector dials the real address and adds TLS.
     Endpoint::from_static("http://node.sojourn.internal")
         .initial_stream_window_size(STREAM_WINDOW_BYTES)

@@ -6,45 +6,46 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 
 /// The identity that a node's certificate must have for the client to accept the connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Expected {
+pub(crate) struct ExpectedIdentity {
     /// The cluster that the node must belong to.
     pub(crate) cluster_id: String,
     /// The node's region and name from the layout, or `None` to accept any node in the cluster.
-    pub(crate) node: Option<(String, String)>,
+    pub(crate) region_and_name: Option<(String, String)>,
 }
 
-impl Expected {
+impl ExpectedIdentity {
     /// Checks that a DER-encoded certificate has the expected identity.
     ///
     /// # Errors
     /// Returns a message that describes the mismatch, or why the certificate is malformed.
-    pub(super) fn check(&self, certificate: &[u8]) -> Result<(), String> {
-        let uris = uri_names(certificate)?;
+    pub(super) fn verify_certificate(&self, certificate: &[u8]) -> Result<(), String> {
+        let uris = subject_alt_name_uris(certificate)?;
         let [uri] = uris.as_slice() else {
             return Err(format!("the node certificate needs exactly one URI SAN, but has {}", uris.len()));
         };
-        if self.admits(uri) {
+        if self.matches_uri(uri) {
             return Ok(());
         }
-        Err(format!("the node certificate is for {uri}, expected {}", self.pattern()))
+        Err(format!("the node certificate is for {uri}, expected {}", self.uri_pattern()))
     }
 
-    fn admits(&self, uri: &str) -> bool {
+    fn matches_uri(&self, uri: &str) -> bool {
         let prefix = format!("sojourn://{}/node/", self.cluster_id);
         let Some((region, name)) = uri.strip_prefix(&prefix).and_then(|rest| rest.split_once('/')) else {
             return false;
         };
-        let wanted = self.node.as_ref().is_none_or(|(r, n)| r == region && n == name);
-        wanted && !region.is_empty() && !name.is_empty() && !name.contains('/')
+        let is_expected_node = self.region_and_name.as_ref().is_none_or(|(r, n)| r == region && n == name);
+        is_expected_node && !region.is_empty() && !name.is_empty() && !name.contains('/')
     }
 
-    fn pattern(&self) -> String {
-        let (region, name) = self.node.as_ref().map_or(("*", "*"), |(region, name)| (region, name));
+    fn uri_pattern(&self) -> String {
+        let (region, name) =
+            self.region_and_name.as_ref().map_or(("*", "*"), |(region, name)| (region, name));
         format!("sojourn://{}/node/{region}/{name}", self.cluster_id)
     }
 }
 
-fn uri_names(certificate: &[u8]) -> Result<Vec<String>, String> {
+fn subject_alt_name_uris(certificate: &[u8]) -> Result<Vec<String>, String> {
     let (_, parsed) = X509Certificate::from_der(certificate).map_err(|_| "malformed node certificate")?;
     let names = parsed.subject_alternative_name().map_err(|_| "malformed SAN in the node certificate")?;
     let names = names.map(|extension| extension.value.general_names.as_slice()).unwrap_or_default();
@@ -59,15 +60,15 @@ fn uri_names(certificate: &[u8]) -> Result<Vec<String>, String> {
 mod tests {
     use super::*;
 
-    fn expected(node: Option<(&str, &str)>) -> Expected {
-        let node = node.map(|(region, name)| (region.to_owned(), name.to_owned()));
-        Expected { cluster_id: "dev".into(), node }
+    fn expected_identity(region_and_name: Option<(&str, &str)>) -> ExpectedIdentity {
+        let region_and_name = region_and_name.map(|(region, name)| (region.to_owned(), name.to_owned()));
+        ExpectedIdentity { cluster_id: "dev".into(), region_and_name }
     }
 
     #[test]
-    fn only_nodes_of_the_cluster_are_admitted() {
-        let any = expected(None);
-        assert!(any.admits("sojourn://dev/node/eu/eu-1"));
+    fn accepts_only_node_uris_of_same_cluster() {
+        let any = expected_identity(None);
+        assert!(any.matches_uri("sojourn://dev/node/eu/eu-1"));
         for other in [
             "sojourn://prod/node/eu/eu-1",
             "sojourn://dev/client/shop",
@@ -78,15 +79,15 @@ mod tests {
             "sojourn://dev2/node/eu/eu-1",
             "https://dev/node/eu/eu-1",
         ] {
-            assert!(!any.admits(other), "{other}");
+            assert!(!any.matches_uri(other), "{other}");
         }
     }
 
     #[test]
-    fn a_known_node_must_be_that_node() {
-        let known = expected(Some(("eu", "eu-1")));
-        assert!(known.admits("sojourn://dev/node/eu/eu-1"));
-        assert!(!known.admits("sojourn://dev/node/eu/eu-2"));
-        assert!(!known.admits("sojourn://dev/node/us/eu-1"));
+    fn known_node_must_match_region_and_name() {
+        let known = expected_identity(Some(("eu", "eu-1")));
+        assert!(known.matches_uri("sojourn://dev/node/eu/eu-1"));
+        assert!(!known.matches_uri("sojourn://dev/node/eu/eu-2"));
+        assert!(!known.matches_uri("sojourn://dev/node/us/eu-1"));
     }
 }

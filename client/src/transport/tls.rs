@@ -12,14 +12,14 @@ use rustls::sign::SingleCertAndKey;
 use rustls::{CertificateError, DigitallySignedStruct, OtherError, RootCertStore, SignatureScheme};
 use sojourn_files::pem::{self, PemError};
 
-use super::identity::Expected;
+use super::identity::ExpectedIdentity;
 use crate::config::{ConfigError, TlsConfig};
 
 /// The client's trusted CAs, certificate and key, parsed once for all handshakes.
 #[derive(Debug)]
 pub(crate) struct Credentials {
     roots: RootCertStore,
-    own: Arc<SingleCertAndKey>,
+    client_certificate: Arc<SingleCertAndKey>,
     provider: Arc<CryptoProvider>,
 }
 
@@ -30,39 +30,47 @@ impl Credentials {
     /// Fails if any of them is invalid. The error names the field, but never includes its content.
     pub(crate) fn parse(tls: &TlsConfig) -> Result<Self, ConfigError> {
         let mut roots = RootCertStore::empty();
-        for authority in certificates("tls.ca_pem", &tls.ca_pem)? {
-            roots.add(authority).map_err(|_| invalid("tls.ca_pem", "is not a valid CA certificate"))?;
+        for ca_certificate in parse_certificates("tls.ca_pem", &tls.ca_pem)? {
+            roots
+                .add(ca_certificate)
+                .map_err(|_| invalid_field("tls.ca_pem", "is not a valid CA certificate"))?;
         }
-        let chain = certificates("tls.cert_pem", &tls.cert_pem)?;
-        let key = pem::private_key(&tls.key_pem).map_err(|error| invalid("tls.key_pem", error))?;
-        let own = pem::certified_key(&chain, &key).map_err(|error| {
-            invalid(if error == PemError::ReversedChain { "tls.cert_pem" } else { "tls.key_pem" }, error)
+        let chain = parse_certificates("tls.cert_pem", &tls.cert_pem)?;
+        let key = pem::private_key(&tls.key_pem).map_err(|error| invalid_field("tls.key_pem", error))?;
+        let client_certificate = pem::certified_key(&chain, &key).map_err(|error| {
+            invalid_field(
+                if error == PemError::ReversedChain { "tls.cert_pem" } else { "tls.key_pem" },
+                error,
+            )
         })?;
         let provider = Arc::new(ring::default_provider());
-        Ok(Self { roots, own: Arc::new(own.into()), provider })
+        Ok(Self { roots, client_certificate: Arc::new(client_certificate.into()), provider })
     }
 
     /// Builds the TLS configuration for a connection to the node with the `expected` identity.
     ///
     /// # Errors
     /// Fails only if the crypto provider lacks TLS 1.3, which the `ring` provider supports.
-    pub(crate) fn towards(&self, expected: Expected) -> Result<rustls::ClientConfig, rustls::Error> {
+    pub(crate) fn client_config_for(
+        &self,
+        expected: ExpectedIdentity,
+    ) -> Result<rustls::ClientConfig, rustls::Error> {
         let verifier = NodeVerifier { roots: self.roots.clone(), provider: self.provider.clone(), expected };
         let mut config = rustls::ClientConfig::builder_with_provider(self.provider.clone())
             .with_protocol_versions(&[&rustls::version::TLS13])?
             .dangerous()
             .with_custom_certificate_verifier(Arc::new(verifier))
-            .with_client_cert_resolver(self.own.clone());
+            .with_client_cert_resolver(self.client_certificate.clone());
         config.alpn_protocols = vec![b"h2".to_vec()];
         Ok(config)
     }
 }
 
-fn certificates(field: &'static str, text: &str) -> Result<Vec<CertificateDer<'static>>, ConfigError> {
-    pem::certificates(text).map_err(|error| invalid(field, error))
+fn parse_certificates(field: &'static str, text: &str) -> Result<Vec<CertificateDer<'static>>, ConfigError> {
+    pem::certificates(text).map_err(|error| invalid_field(field, error))
 }
 
-fn invalid(field: &'static str, problem: impl ToString) -> ConfigError {
+fn invalid_field(field: &'static str, problem: impl ToString) -> ConfigError {
     ConfigError::Invalid { field, problem: problem.to_string() }
 }
 
@@ -72,7 +80,7 @@ fn invalid(field: &'static str, problem: impl ToString) -> ConfigError {
 struct NodeVerifier {
     roots: RootCertStore,
     provider: Arc<CryptoProvider>,
-    expected: Expected,
+    expected: ExpectedIdentity,
 }
 
 impl ServerCertVerifier for NodeVerifier {
@@ -87,7 +95,7 @@ impl ServerCertVerifier for NodeVerifier {
         let parsed = ParsedCertificate::try_from(end_entity)?;
         let algorithms = self.provider.signature_verification_algorithms.all;
         verify_server_cert_signed_by_trust_anchor(&parsed, &self.roots, intermediates, now, algorithms)?;
-        self.expected.check(end_entity).map_err(|problem| {
+        self.expected.verify_certificate(end_entity).map_err(|problem| {
             let other = OtherError(Arc::new(std::io::Error::other(problem)));
             rustls::Error::InvalidCertificate(CertificateError::Other(other))
         })?;

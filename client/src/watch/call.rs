@@ -12,7 +12,7 @@ use super::{Watch, WatchCursor};
 use crate::client::Client;
 use crate::error::Error;
 use crate::model::SessionId;
-use crate::routing::Place;
+use crate::routing::RouteTarget;
 use crate::runtime;
 
 /// A request that subscribes to the change feed. Created by [`Client::watch`].
@@ -78,38 +78,41 @@ impl<'c> WatchCall<'c> {
 
     async fn send(self) -> Result<Watch, Error> {
         let inner = self.client.inner.clone();
-        let mut all: BTreeSet<u32> = match self.request.session_id.as_str() {
-            "" => inner.partitions(),
-            id => inner.partition_of(Place::of(&self.request.namespace, id)).into_iter().collect(),
+        let mut partitions: BTreeSet<u32> = match self.request.session_id.as_str() {
+            "" => inner.session_partitions(),
+            id => inner
+                .partition_of(RouteTarget::for_session(&self.request.namespace, id))
+                .into_iter()
+                .collect(),
         };
-        if all.is_empty() {
+        if partitions.is_empty() {
             return Err(Error::unavailable("the layout has no partitions yet"));
         }
         // Also watch the global partition, which carries revocations by principal or namespace.
-        all.insert(inner.partition_count());
-        let given: BTreeMap<_, _> = self
+        partitions.insert(inner.partition_count());
+        let cursors: BTreeMap<_, _> = self
             .cursor
             .into_partitions()
             .into_iter()
-            .filter(|(partition, _)| all.contains(partition))
+            .filter(|(partition, _)| partitions.contains(partition))
             .collect();
         let mut watch = Watch {
             inner,
             request: self.request,
-            idle: all.clone(),
-            all,
-            read: given.clone(),
-            given,
-            begun: BTreeSet::new(),
-            lines: SelectAll::new(),
+            unassigned_partitions: partitions.clone(),
+            partitions,
+            received_cursors: cursors.clone(),
+            delivered_cursors: cursors,
+            started_partitions: BTreeSet::new(),
+            node_streams: SelectAll::new(),
             retry_at: runtime::now(),
-            broken: BTreeMap::new(),
-            ready: VecDeque::new(),
+            failures_by_node: BTreeMap::new(),
+            buffered_messages: VecDeque::new(),
             has_ended: false,
         };
-        let limit = Duration::from_millis(self.timeout_ms.max(1).into());
-        match tokio::time::timeout(limit, watch.begin()).await {
-            Ok(begun) => begun.map(|()| watch),
+        let timeout = Duration::from_millis(self.timeout_ms.max(1).into());
+        match tokio::time::timeout(timeout, watch.wait_until_started()).await {
+            Ok(started) => started.map(|()| watch),
             Err(_) => Err(Error::DeadlineExceeded),
         }
     }

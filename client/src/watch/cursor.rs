@@ -8,7 +8,7 @@ use prost::Message;
 use sojourn_proto::feed::v1 as pb;
 use thiserror::Error;
 
-const VERSION: u8 = 1;
+const FORMAT_VERSION: u8 = 1;
 
 /// The maximum size of a serialized cursor that is accepted, in bytes.
 const CURSOR_BYTES_MAX: usize = 64 << 20;
@@ -42,7 +42,7 @@ impl WatchCursor {
             cursor: cursor.clone(),
         };
         let cursors = self.partitions.iter().map(cursor).collect();
-        let mut bytes = vec![VERSION];
+        let mut bytes = vec![FORMAT_VERSION];
         // Encoding fails only if the buffer is full, and a `Vec` grows as needed.
         let _ = pb::WatchEvents { cursors, events: Vec::new() }.encode(&mut bytes);
         bytes.into()
@@ -54,13 +54,14 @@ impl WatchCursor {
     /// # Errors
     /// Fails if the bytes are not a cursor.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, CursorError> {
-        let content = bytes.strip_prefix(&[VERSION]).filter(|content| content.len() <= CURSOR_BYTES_MAX);
+        let content =
+            bytes.strip_prefix(&[FORMAT_VERSION]).filter(|content| content.len() <= CURSOR_BYTES_MAX);
         let message = pb::WatchEvents::decode(content.ok_or(CursorError)?).map_err(|_| CursorError)?;
         if !message.events.is_empty() {
             return Err(CursorError);
         }
         let cursors = message.cursors.into_iter();
-        Ok(Self { partitions: cursors.map(|it| (it.partition, it.cursor)).collect() })
+        Ok(Self { partitions: cursors.map(|entry| (entry.partition, entry.cursor)).collect() })
     }
 }
 
@@ -75,13 +76,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cursor_comes_back_and_nothing_else_is_taken_for_one() {
+    fn cursor_round_trips_and_rejects_corrupt_bytes() {
         let partitions = BTreeMap::from([(0, Bytes::from_static(&[1, 2])), (255, Bytes::new())]);
         let cursor = WatchCursor::new(partitions);
         let bytes = cursor.to_bytes();
         assert_eq!(WatchCursor::from_bytes(&bytes), Ok(cursor));
-        for damaged in [&bytes[..bytes.len() - 1], &bytes[1..], &[], b"{}"] {
-            assert_eq!(WatchCursor::from_bytes(damaged), Err(CursorError));
+        for corrupt in [&bytes[..bytes.len() - 1], &bytes[1..], &[], b"{}"] {
+            assert_eq!(WatchCursor::from_bytes(corrupt), Err(CursorError));
         }
     }
 }

@@ -129,28 +129,28 @@ pub struct SetChange {
 impl WatchEvent {
     /// Converts a protobuf event. Returns `None` for a kind of event that this version does not know.
     pub(super) fn from_wire(event: pb::WatchEvent) -> Option<Self> {
-        let kind = kind(event.event?);
-        let given = |text: String| Some(text).filter(|text| !text.is_empty());
+        let kind = kind_from_wire(event.event?);
+        let non_empty = |text: String| Some(text).filter(|text| !text.is_empty());
         Some(Self {
             partition: event.partition,
             key: <[u8; 16]>::try_from(&event.key[..]).unwrap_or_default(),
             namespace: event.namespace,
-            principal: given(event.principal),
+            principal: non_empty(event.principal),
             principal_unknown: event.principal_unknown,
             at_ms: Some(event.at_ms).filter(|at_ms| *at_ms > 0),
             replica_id: event.replica_id,
-            region: given(event.region),
+            region: non_empty(event.region),
             kind,
         })
     }
 }
 
-fn kind(event: Event) -> WatchKind {
+fn kind_from_wire(event: Event) -> WatchKind {
     match event {
-        Event::Created(changed) => WatchKind::Created(from_wire(changed)),
-        Event::Changed(changed) => WatchKind::Changed(from_wire(changed)),
+        Event::Created(changed) => WatchKind::Created(changed_from_wire(changed)),
+        Event::Changed(changed) => WatchKind::Changed(changed_from_wire(changed)),
         Event::Rotated(pb::Rotated { without_grace, changed }) => {
-            WatchKind::Rotated { without_grace, changed: from_wire(changed.unwrap_or_default()) }
+            WatchKind::Rotated { without_grace, changed: changed_from_wire(changed.unwrap_or_default()) }
         }
         Event::Replayed(pb::Replayed {}) => WatchKind::Replayed,
         Event::LoggedOut(pb::LoggedOut { kept_key }) => {
@@ -166,14 +166,18 @@ fn kind(event: Event) -> WatchKind {
     }
 }
 
-fn from_wire(changed: pb::Changed) -> Changed {
-    let attribute = |it: pb::AttributeChange| AttributeChange {
-        name: it.name,
-        removed: it.removed,
-        value: it.value.map(Value::from_wire),
+fn changed_from_wire(changed: pb::Changed) -> Changed {
+    let attribute = |change: pb::AttributeChange| AttributeChange {
+        name: change.name,
+        removed: change.removed,
+        value: change.value.map(Value::from_wire),
     };
-    let counter = |it: pb::CounterChange| CounterChange { name: it.name, sum: it.sum };
-    let set = |it: pb::SetMembersChange| SetChange { name: it.name, added: it.added, removed: it.removed };
+    let counter = |change: pb::CounterChange| CounterChange { name: change.name, sum: change.sum };
+    let set = |change: pb::SetMembersChange| SetChange {
+        name: change.name,
+        added: change.added,
+        removed: change.removed,
+    };
     Changed {
         attributes: changed.attributes.into_iter().map(attribute).collect(),
         counters: changed.counters.into_iter().map(counter).collect(),

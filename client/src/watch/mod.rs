@@ -1,10 +1,10 @@
 //! The change feed subscription, which merges the streams of several nodes.
 
+mod assignment;
 mod call;
 mod cursor;
 mod event;
-mod line;
-mod plan;
+mod node_stream;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
@@ -19,14 +19,14 @@ pub use call::WatchCall;
 pub use cursor::{CursorError, WatchCursor};
 pub use event::{AttributeChange, Changed, CounterChange, SetChange, WatchEvent, WatchKind};
 
-use self::line::Line;
-use crate::client::Inner;
+use self::node_stream::NodeStreamEvent;
+use crate::client::ClientInner;
 use crate::error::Error;
-use crate::next_node::is_refusal;
+use crate::retry::is_permanent_rejection;
 use crate::runtime;
 
 /// The maximum backoff before resubscribing to a partition, in milliseconds.
-const PAUSE_MS_MAX: u32 = 2_000;
+const RESUBSCRIBE_BACKOFF_MS_MAX: u32 = 2_000;
 
 /// A subscription to the change feed, created by [`Client::watch`](crate::Client::watch). Drop it to
 /// unsubscribe.
@@ -35,24 +35,24 @@ const PAUSE_MS_MAX: u32 = 2_000;
 /// logs when it continues. If a stream fails, the feed resumes from the same position, at another node if
 /// necessary.
 pub struct Watch {
-    inner: Arc<Inner>,
+    inner: Arc<ClientInner>,
     request: pb::WatchRequest,
     /// All partitions that this subscription covers.
-    all: BTreeSet<u32>,
+    partitions: BTreeSet<u32>,
     /// The latest cursor received for each partition, where a new stream resumes. It is past the events in
     /// `buffered_messages`.
-    read: BTreeMap<u32, Bytes>,
+    received_cursors: BTreeMap<u32, Bytes>,
     /// The latest cursor for each partition whose events have been returned to the caller.
-    given: BTreeMap<u32, Bytes>,
+    delivered_cursors: BTreeMap<u32, Bytes>,
     /// The partitions for which a node has sent a first cursor.
-    begun: BTreeSet<u32>,
-    lines: SelectAll<BoxStream<'static, Line>>,
+    started_partitions: BTreeSet<u32>,
+    node_streams: SelectAll<BoxStream<'static, NodeStreamEvent>>,
     /// The partitions that have no open stream. They are resubscribed at `retry_at`.
-    idle: BTreeSet<u32>,
+    unassigned_partitions: BTreeSet<u32>,
     retry_at: Instant,
     /// The number of stream failures per node label, since that node last sent a message.
-    broken: BTreeMap<String, u32>,
-    ready: VecDeque<pb::WatchEvents>,
+    failures_by_node: BTreeMap<String, u32>,
+    buffered_messages: VecDeque<pb::WatchEvents>,
     has_ended: bool,
 }
 
@@ -65,8 +65,8 @@ impl Watch {
     /// nodes are not an error: the feed waits until one is reachable.
     pub async fn next(&mut self) -> Option<Result<Vec<WatchEvent>, Error>> {
         loop {
-            if let Some(message) = self.ready.pop_front() {
-                self.give(message.cursors);
+            if let Some(message) = self.buffered_messages.pop_front() {
+                self.mark_delivered(message.cursors);
                 let events: Vec<WatchEvent> =
                     message.events.into_iter().filter_map(WatchEvent::from_wire).collect();
                 if !events.is_empty() {
@@ -77,7 +77,7 @@ impl Watch {
             if self.has_ended {
                 return None;
             }
-            if let Err(error) = self.step().await {
+            if let Err(error) = self.process_next_event().await {
                 self.has_ended = true;
                 return Some(Err(error));
             }
@@ -88,7 +88,7 @@ impl Watch {
     /// processed them, and resume with [`WatchCall::from_cursor`].
     #[must_use]
     pub fn cursor(&self) -> WatchCursor {
-        WatchCursor::new(self.given.clone())
+        WatchCursor::new(self.delivered_cursors.clone())
     }
 
     /// Converts the feed into a `Stream` of event batches.
@@ -100,56 +100,57 @@ impl Watch {
     }
 
     /// Waits until a node has confirmed the subscription for every partition.
-    async fn begin(&mut self) -> Result<(), Error> {
-        while !self.begun.is_superset(&self.all) {
-            self.step().await?;
+    async fn wait_until_started(&mut self) -> Result<(), Error> {
+        while !self.started_partitions.is_superset(&self.partitions) {
+            self.process_next_event().await?;
         }
         Ok(())
     }
 
     /// Opens any streams that are due, and then waits for one stream event or for `retry_at`.
-    async fn step(&mut self) -> Result<(), Error> {
-        if !self.idle.is_empty() && runtime::now() >= self.retry_at {
-            self.plan();
+    async fn process_next_event(&mut self) -> Result<(), Error> {
+        if !self.unassigned_partitions.is_empty() && runtime::now() >= self.retry_at {
+            self.open_missing_streams();
         }
-        let line = tokio::select! {
-            Some(line) = self.lines.next(), if !self.lines.is_empty() => line,
-            () = tokio::time::sleep_until(self.retry_at), if !self.idle.is_empty() => return Ok(()),
+        let event = tokio::select! {
+            Some(event) = self.node_streams.next(), if !self.node_streams.is_empty() => event,
+            () = tokio::time::sleep_until(self.retry_at), if !self.unassigned_partitions.is_empty() => return Ok(()),
             else => {
-                self.idle = self.all.clone();
+                self.unassigned_partitions = self.partitions.clone();
                 return Ok(());
             }
         };
-        match line {
-            Line::Message { node, message } => {
-                self.broken.remove(&node);
-                self.begun.extend(message.cursors.iter().map(|it| it.partition));
+        match event {
+            NodeStreamEvent::Message { node, message } => {
+                self.failures_by_node.remove(&node);
+                self.started_partitions.extend(message.cursors.iter().map(|cursor| cursor.partition));
                 let cursors = message.cursors.iter();
-                self.read.extend(cursors.map(|it| (it.partition, it.cursor.clone())));
-                self.ready.push_back(message);
+                self.received_cursors.extend(cursors.map(|cursor| (cursor.partition, cursor.cursor.clone())));
+                self.buffered_messages.push_back(message);
                 Ok(())
             }
             // Only a permanent rejection ends the feed. After any other error, the client resubscribes
             // indefinitely.
-            Line::Broken { error, .. } if is_refusal(&error) => Err(error),
-            Line::Broken { node, partitions, error } => {
+            NodeStreamEvent::Failed { error, .. } if is_permanent_rejection(&error) => Err(error),
+            NodeStreamEvent::Failed { node, partitions, error } => {
                 tracing::debug!(%error, node, partitions = partitions.len(), "feed failed; reconnecting");
-                self.idle.extend(partitions);
-                let failures = self.broken.entry(node).or_default();
+                self.unassigned_partitions.extend(partitions);
+                let failures = self.failures_by_node.entry(node).or_default();
                 *failures = failures.saturating_add(1);
-                self.retry_at = runtime::now() + self.inner.pauses(PAUSE_MS_MAX).after(*failures);
+                self.retry_at =
+                    runtime::now() + self.inner.backoff(RESUBSCRIBE_BACKOFF_MS_MAX).delay_after(*failures);
                 Ok(())
             }
         }
     }
 
-    fn give(&mut self, cursors: Vec<pb::PartitionCursor>) {
-        self.given.extend(cursors.into_iter().map(|it| (it.partition, it.cursor)));
+    fn mark_delivered(&mut self, cursors: Vec<pb::PartitionCursor>) {
+        self.delivered_cursors.extend(cursors.into_iter().map(|entry| (entry.partition, entry.cursor)));
     }
 }
 
 impl fmt::Debug for Watch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Watch").field("partitions", &self.all.len()).finish_non_exhaustive()
+        f.debug_struct("Watch").field("partitions", &self.partitions.len()).finish_non_exhaustive()
     }
 }

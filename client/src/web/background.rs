@@ -14,26 +14,26 @@ use crate::runtime;
 
 /// The maximum number of concurrent background writes. Further writes run inline, and are canceled with their
 /// request.
-const WRITES_MAX: u32 = 4_096;
+const BACKGROUND_WRITES_MAX: u32 = 4_096;
 
 /// How long a write may continue after its request was canceled. Requests to nodes also have their own
 /// timeouts.
-const ALONE_MAX: Duration = Duration::from_secs(30);
+const DETACHED_WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Runs and tracks a bounded number of background writes. Clones share the same limit.
 #[derive(Clone)]
-pub(super) struct Background {
-    room: Arc<Semaphore>,
+pub(super) struct BackgroundWrites {
+    permits: Arc<Semaphore>,
     writes_max: u32,
 }
 
-impl Background {
+impl BackgroundWrites {
     pub(super) fn new() -> Self {
-        Self::with_room_for(WRITES_MAX)
+        Self::with_capacity(BACKGROUND_WRITES_MAX)
     }
 
-    fn with_room_for(writes_max: u32) -> Self {
-        Self { room: Arc::new(Semaphore::new(writes_max as usize)), writes_max }
+    fn with_capacity(writes_max: u32) -> Self {
+        Self { permits: Arc::new(Semaphore::new(writes_max as usize)), writes_max }
     }
 
     /// Runs a write in its own task and waits for the result. The write continues if this future is dropped.
@@ -41,36 +41,36 @@ impl Background {
         &self,
         write: impl Future<Output = Result<(), WebError>> + Send + 'static,
     ) -> Result<(), WebError> {
-        let Ok(room) = Arc::clone(&self.room).try_acquire_owned() else { return write.await };
-        let (mut asker, outcome) = oneshot::channel();
+        let Ok(permit) = Arc::clone(&self.permits).try_acquire_owned() else { return write.await };
+        let (mut result_tx, result_rx) = oneshot::channel();
         let task = async move {
-            let _room = room;
-            let done = tokio::select! {
+            let _room = permit;
+            let result = tokio::select! {
                 biased;
-                done = write => Some(done),
-                () = left_alone(&mut asker) => None,
+                result = write => Some(result),
+                () = timeout_after_cancel(&mut result_tx) => None,
             };
-            match done {
-                Some(done) => drop(asker.send(done)),
+            match result {
+                Some(result) => drop(result_tx.send(result)),
                 None => tracing::warn!("a session write timed out after its request was canceled"),
             }
         };
         runtime::spawn(task.in_current_span());
-        outcome.await.unwrap_or_else(|_| Err(Error::unavailable("the write was aborted").into()))
+        result_rx.await.unwrap_or_else(|_| Err(Error::unavailable("the write was aborted").into()))
     }
 
     /// Waits until no background write is in flight.
-    pub(super) async fn finished(&self) {
+    pub(super) async fn wait_until_idle(&self) {
         // Each write holds a permit, so acquiring all permits waits for all writes. It cannot fail, because
         // the semaphore is never closed.
-        drop(self.room.acquire_many(self.writes_max).await);
+        drop(self.permits.acquire_many(self.writes_max).await);
     }
 }
 
 /// Completes `DETACHED_WRITE_TIMEOUT` after the request stops waiting for the write's result.
-async fn left_alone<T>(asker: &mut oneshot::Sender<T>) {
-    asker.closed().await;
-    tokio::time::sleep(ALONE_MAX).await;
+async fn timeout_after_cancel<T>(result_tx: &mut oneshot::Sender<T>) {
+    result_tx.closed().await;
+    tokio::time::sleep(DETACHED_WRITE_TIMEOUT).await;
 }
 
 #[cfg(test)]
@@ -82,45 +82,47 @@ mod tests {
 
     /// Starts a write that waits for `release`, and cancels its request. The write holds a clone of the
     /// returned `Arc` until it ends.
-    async fn abandoned(background: &Background, go: &Arc<Notify>) -> Arc<()> {
-        let (kept, go) = (Arc::new(()), Arc::clone(go));
-        let held = Arc::clone(&kept);
-        let mut asked = Box::pin(background.run(async move {
-            go.notified().await;
-            drop(held);
+    async fn start_abandoned_write(background: &BackgroundWrites, release: &Arc<Notify>) -> Arc<()> {
+        let tracker = Arc::new(());
+        let release = Arc::clone(release);
+        let held_by_write = Arc::clone(&tracker);
+        let mut request = Box::pin(background.run(async move {
+            release.notified().await;
+            drop(held_by_write);
             Ok(())
         }));
-        assert!(poll!(&mut asked).is_pending());
-        kept
+        assert!(poll!(&mut request).is_pending());
+        tracker
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_write_goes_on_alone_and_is_waited_for() {
-        let (background, go) = (Background::new(), Arc::new(Notify::new()));
-        let kept = abandoned(&background, &go).await;
-        let mut finished = Box::pin(background.finished());
+    async fn write_outlives_canceled_request_and_shutdown_waits_for_it() {
+        let background = BackgroundWrites::new();
+        let release = Arc::new(Notify::new());
+        let tracker = start_abandoned_write(&background, &release).await;
+        let mut finished = Box::pin(background.wait_until_idle());
         assert!(poll!(&mut finished).is_pending());
-        go.notify_one();
+        release.notify_one();
         let before = runtime::now();
         finished.await;
-        assert_eq!((Arc::strong_count(&kept), runtime::now()), (1, before));
+        assert_eq!((Arc::strong_count(&tracker), runtime::now()), (1, before));
     }
 
     #[tokio::test(start_paused = true)]
-    async fn one_that_never_ends_is_given_up() {
-        let background = Background::new();
-        let kept = abandoned(&background, &Arc::default()).await;
+    async fn abandoned_write_times_out() {
+        let background = BackgroundWrites::new();
+        let tracker = start_abandoned_write(&background, &Arc::default()).await;
         let before = runtime::now();
-        background.finished().await;
-        assert_eq!(Arc::strong_count(&kept), 1);
-        assert!((ALONE_MAX..2 * ALONE_MAX).contains(&(runtime::now() - before)));
+        background.wait_until_idle().await;
+        assert_eq!(Arc::strong_count(&tracker), 1);
+        assert!((DETACHED_WRITE_TIMEOUT..2 * DETACHED_WRITE_TIMEOUT).contains(&(runtime::now() - before)));
     }
 
     #[tokio::test]
-    async fn without_room_a_write_is_made_and_ends_with_its_request() {
-        let background = Background::with_room_for(0);
+    async fn write_runs_inline_when_at_capacity() {
+        let background = BackgroundWrites::with_capacity(0);
         assert!(background.run(async { Ok(()) }).await.is_ok());
-        let kept = abandoned(&background, &Arc::default()).await;
-        assert_eq!(Arc::strong_count(&kept), 1);
+        let tracker = start_abandoned_write(&background, &Arc::default()).await;
+        assert_eq!(Arc::strong_count(&tracker), 1);
     }
 }

@@ -1,49 +1,51 @@
 //! Selects the request's session among several cookies with the same name. Browsers also send cookies that
 //! were set for other domains and paths, without indicating their origin.
 
-use super::calls::{Calls, End, Found};
-use super::cookie::{Content, Shown};
-use super::state::Live;
+use super::backend::{InvalidReason, SessionBackend, SessionLookup};
+use super::cookie::{CookiePayload, RequestCookie};
+use super::state::LiveSession;
 use crate::error::Error;
 use crate::model::Read;
 
 /// The result of looking up all session cookies in a request.
-pub(super) enum Chosen {
+pub(super) enum CookieSelection {
     Live {
-        live: Box<Live>,
+        session: Box<LiveSession>,
         /// True if the cookie was signed or encrypted with an older key.
-        outdated: bool,
+        uses_old_key: bool,
         /// The request's other cookies whose sessions may also be live.
-        others: Vec<Content>,
+        other_cookies: Vec<CookiePayload>,
     },
     /// None of the cookies names a live session.
-    Over(End),
+    Invalid(InvalidReason),
 }
 
-impl Calls {
+impl SessionBackend {
     /// Selects the first cookie whose session is live. A session that cannot be read is skipped, but is not
     /// assumed to have ended.
     ///
     /// # Errors
     /// Fails if no session is known to be live and at least one could not be read.
-    pub(super) async fn choose(&self, shown: Vec<Shown>) -> Result<Chosen, Error> {
-        let (mut end, mut failure, mut others) = (End::Unknown, None, Vec::new());
-        let mut shown = shown.into_iter();
-        while let Some(Shown { content, outdated }) = shown.next() {
-            match self.find(&content).await {
-                Ok(Found::Live(read)) => {
-                    others.extend(shown.map(|shown| shown.content));
+    pub(super) async fn select_cookie(&self, cookies: Vec<RequestCookie>) -> Result<CookieSelection, Error> {
+        let mut reason = InvalidReason::NotFound;
+        let mut failure = None;
+        let mut other_cookies = Vec::new();
+        let mut cookies = cookies.into_iter();
+        while let Some(RequestCookie { payload, uses_old_key }) = cookies.next() {
+            match self.look_up(&payload).await {
+                Ok(SessionLookup::Live(read)) => {
+                    other_cookies.extend(cookies.map(|cookies| cookies.payload));
                     let Read { session, token, id_replaced, .. } = *read;
-                    let live = Box::new(Live { id: content.id, token, session, id_replaced });
-                    return Ok(Chosen::Live { live, outdated, others });
+                    let live = Box::new(LiveSession { id: payload.id, token, session, id_replaced });
+                    return Ok(CookieSelection::Live { session: live, uses_old_key, other_cookies });
                 }
-                Ok(Found::Over(this)) => end = end.max(this),
+                Ok(SessionLookup::Invalid(this_reason)) => reason = reason.max(this_reason),
                 Err(error) => {
-                    others.push(content);
+                    other_cookies.push(payload);
                     failure.get_or_insert(error);
                 }
             }
         }
-        failure.map_or(Ok(Chosen::Over(end)), Err)
+        failure.map_or(Ok(CookieSelection::Invalid(reason)), Err)
     }
 }

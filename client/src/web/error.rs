@@ -70,11 +70,11 @@ impl WebError {
 
 impl IntoResponse for WebError {
     fn into_response(self) -> Response {
-        let told = match self {
+        let body = match self {
             Self::Client(Error::LimitExceeded(_)) => "the data is too large to store in the session\n",
             _ => "the session is not available\n",
         };
-        (self.status(), told).into_response()
+        (self.status(), body).into_response()
     }
 }
 

@@ -11,7 +11,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Sleep;
 
 /// The maximum time for which a disconnect is hidden from the server while a request is in progress.
-const HELD_MAX: Duration = Duration::from_secs(10);
+const DISCONNECT_DELAY_MAX: Duration = Duration::from_secs(10);
 
 /// A listener for [`axum::serve`](axum::serve()) that lets a handler finish, for up to 10 seconds, after the
 /// browser disconnects.
@@ -49,7 +49,7 @@ impl<L: Listener> Listener for HalfCloseListener<L> {
 
     async fn accept(&mut self) -> (Self::Io, Self::Addr) {
         let (io, address) = self.0.accept().await;
-        (HalfCloseStream { io, is_asked: false, end: None }, address)
+        (HalfCloseStream { io, has_pending_request: false, deferred_disconnect: None }, address)
     }
 
     fn local_addr(&self) -> io::Result<Self::Addr> {
@@ -62,53 +62,54 @@ impl<L: Listener> Listener for HalfCloseListener<L> {
 pub struct HalfCloseStream<I> {
     io: I,
     /// True if data was read since the last write, which means that a request is awaiting its response.
-    is_asked: bool,
-    end: Option<End>,
+    has_pending_request: bool,
+    deferred_disconnect: Option<DeferredDisconnect>,
 }
 
 /// An EOF or read error that has not been reported to the server yet.
 #[derive(Debug)]
-struct End {
-    read: io::Result<()>,
-    told_at: Pin<Box<Sleep>>,
-    reader: Waker,
+struct DeferredDisconnect {
+    read_result: io::Result<()>,
+    report_timer: Pin<Box<Sleep>>,
+    reader_waker: Waker,
 }
 
 impl<I: AsyncRead + Unpin> AsyncRead for HalfCloseStream<I> {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
-        if this.end.is_none() {
+        if this.deferred_disconnect.is_none() {
             let before = buf.filled().len();
-            let read = ready!(Pin::new(&mut this.io).poll_read(cx, buf));
-            if read.is_ok() && buf.filled().len() > before {
-                this.is_asked = true;
-                return Poll::Ready(read);
+            let read_result = ready!(Pin::new(&mut this.io).poll_read(cx, buf));
+            if read_result.is_ok() && buf.filled().len() > before {
+                this.has_pending_request = true;
+                return Poll::Ready(read_result);
             }
             // The read returned EOF or an error. Hold it back until the response is written or the timer
             // fires.
-            let told_at = Box::pin(tokio::time::sleep(HELD_MAX));
-            this.end = Some(End { read, told_at, reader: cx.waker().clone() });
+            let report_timer = Box::pin(tokio::time::sleep(DISCONNECT_DELAY_MAX));
+            this.deferred_disconnect =
+                Some(DeferredDisconnect { read_result, report_timer, reader_waker: cx.waker().clone() });
         }
-        if let Some(end) = &mut this.end
-            && this.is_asked
-            && end.told_at.as_mut().poll(cx).is_pending()
+        if let Some(disconnect) = &mut this.deferred_disconnect
+            && this.has_pending_request
+            && disconnect.report_timer.as_mut().poll(cx).is_pending()
         {
-            end.reader.clone_from(cx.waker());
+            disconnect.reader_waker.clone_from(cx.waker());
             return Poll::Pending;
         }
-        this.is_asked = false;
-        Poll::Ready(this.end.take().map_or(Ok(()), |end| end.read))
+        this.has_pending_request = false;
+        Poll::Ready(this.deferred_disconnect.take().map_or(Ok(()), |disconnect| disconnect.read_result))
     }
 }
 
 impl<I> HalfCloseStream<I> {
     /// Marks the pending request as answered once a write completes, and wakes the reader to report any
     /// deferred disconnect. Returns `written` unchanged.
-    fn answered(&mut self, written: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
+    fn after_write(&mut self, written: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
         if written.is_ready() {
-            self.is_asked = false;
-            if let Some(end) = &self.end {
-                end.reader.wake_by_ref();
+            self.has_pending_request = false;
+            if let Some(disconnect) = &self.deferred_disconnect {
+                disconnect.reader_waker.wake_by_ref();
             }
         }
         written
@@ -119,7 +120,7 @@ impl<I: AsyncWrite + Unpin> AsyncWrite for HalfCloseStream<I> {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
         let written = Pin::new(&mut this.io).poll_write(cx, buf);
-        this.answered(written)
+        this.after_write(written)
     }
 
     fn poll_write_vectored(
@@ -129,7 +130,7 @@ impl<I: AsyncWrite + Unpin> AsyncWrite for HalfCloseStream<I> {
     ) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
         let written = Pin::new(&mut this.io).poll_write_vectored(cx, bufs);
-        this.answered(written)
+        this.after_write(written)
     }
 
     fn is_write_vectored(&self) -> bool {

@@ -9,13 +9,13 @@ use http::header::COOKIE;
 use http::{Request, Response};
 use tower::{Layer, Service};
 
-use super::background::Background;
-use super::calls::Calls;
+use super::backend::SessionBackend;
+use super::background::BackgroundWrites;
 use super::config::SessionConfig;
 use super::cookie;
-use super::respond::complete;
+use super::request_session::RequestSession;
+use super::respond::finalize_response;
 use super::session::WebSession;
-use super::shared::Shared;
 use crate::client::Client;
 use crate::config::ConfigError;
 
@@ -23,7 +23,7 @@ use crate::config::ConfigError;
 /// example.
 #[derive(Clone)]
 pub struct SessionLayer {
-    calls: Calls,
+    backend: SessionBackend,
 }
 
 impl SessionLayer {
@@ -36,8 +36,9 @@ impl SessionLayer {
         if !config.cookie.secure {
             tracing::warn!("the session cookie is not `Secure`, so browsers also send it over plain HTTP");
         }
-        let (config, background) = (Arc::new(config), Background::new());
-        Ok(Self { calls: Calls { client, config, background } })
+        let config = Arc::new(config);
+        let background_writes = BackgroundWrites::new();
+        Ok(Self { backend: SessionBackend { client, config, background_writes } })
     }
 
     /// Waits for all session writes in flight. Call it during graceful shutdown. If a browser disconnects,
@@ -56,7 +57,7 @@ impl SessionLayer {
     /// # }
     /// ```
     pub async fn finish_writes(&self) {
-        self.calls.background.finished().await;
+        self.backend.background_writes.wait_until_idle().await;
     }
 }
 
@@ -64,7 +65,7 @@ impl<S> Layer<S> for SessionLayer {
     type Service = SessionService<S>;
 
     fn layer(&self, inner: S) -> Self::Service {
-        SessionService { inner, calls: self.calls.clone() }
+        SessionService { inner, backend: self.backend.clone() }
     }
 }
 
@@ -72,7 +73,7 @@ impl<S> Layer<S> for SessionLayer {
 #[derive(Clone)]
 pub struct SessionService<S> {
     inner: S,
-    calls: Calls,
+    backend: SessionBackend,
 }
 
 impl<S, B, R> Service<Request<B>> for SessionService<S>
@@ -94,21 +95,21 @@ where
         // Use the service that `poll_ready` was called on, because a fresh clone may not be ready.
         let next = self.inner.clone();
         let mut inner = std::mem::replace(&mut self.inner, next);
-        let shown = cookie::read(&self.calls.config.cookie, request.headers());
-        hide_cookies(&mut request);
-        let shared = Arc::new(Shared::new(self.calls.clone(), shown));
+        let cookies = cookie::read_session_cookies(&self.backend.config.cookie, request.headers());
+        mark_cookies_sensitive(&mut request);
+        let shared = Arc::new(RequestSession::new(self.backend.clone(), cookies));
         request.extensions_mut().insert(WebSession(Arc::clone(&shared)));
         Box::pin(async move {
             let response = inner.call(request).await?;
             shared.finish(response.status().is_server_error()).await;
             let state = shared.state();
-            Ok(complete(&shared.calls.config, &state, response))
+            Ok(finalize_response(&shared.backend.config, &state, response))
         })
     }
 }
 
 /// Marks the request's `Cookie` headers as sensitive, so that `Debug` output does not show them.
-fn hide_cookies<B>(request: &mut Request<B>) {
+fn mark_cookies_sensitive<B>(request: &mut Request<B>) {
     if let http::header::Entry::Occupied(mut cookies) = request.headers_mut().entry(COOKIE) {
         cookies.iter_mut().for_each(|cookie| cookie.set_sensitive(true));
     }
@@ -116,12 +117,12 @@ fn hide_cookies<B>(request: &mut Request<B>) {
 
 impl fmt::Debug for SessionLayer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("SessionLayer").field("config", &self.calls.config).finish_non_exhaustive()
+        f.debug_struct("SessionLayer").field("config", &self.backend.config).finish_non_exhaustive()
     }
 }
 
 impl<S> fmt::Debug for SessionService<S> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("SessionService").field("config", &self.calls.config).finish_non_exhaustive()
+        f.debug_struct("SessionService").field("config", &self.backend.config).finish_non_exhaustive()
     }
 }

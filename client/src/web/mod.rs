@@ -40,24 +40,24 @@
 //! A late write or retry never undoes a logout. A request's changes are written to the session that it read,
 //! or not at all.
 
+mod backend;
 mod background;
 mod caching;
-mod calls;
 mod candidates;
 mod config;
 mod cookie;
 mod error;
 mod extract;
 mod half_close;
-mod identity;
 mod layer;
+mod login;
 mod recent_login;
+mod request_session;
 mod respond;
 mod session;
-mod shared;
 mod state;
 mod typed;
-mod work;
+mod write_plan;
 
 pub use config::{OnEnded, SessionConfig, WriteLevel};
 pub use cookie::{CookieConfig, CookieKeys, CookieMode, SameSite};

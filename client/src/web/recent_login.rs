@@ -32,13 +32,13 @@ impl<S: Sync, const LEVEL: u32, const AGE_S: u64> FromRequestParts<S> for Recent
             WebSession::from_request_parts(parts, state).await.map_err(IntoResponse::into_response)?;
         let auth = session.auth().await.map_err(IntoResponse::into_response)?;
         let now_ms = session.0.now_ms();
-        let is_enough =
+        let meets_requirement =
             |auth: &Auth| auth.level >= LEVEL && now_ms.saturating_sub(auth.auth_time_ms) <= AGE_S * 1_000;
-        auth.filter(is_enough).map(Self).ok_or_else(|| challenge(LEVEL, AGE_S))
+        auth.filter(meets_requirement).map(Self).ok_or_else(|| step_up_challenge(LEVEL, AGE_S))
     }
 }
 
-fn challenge(level: u32, age_s: u64) -> Response {
+fn step_up_challenge(level: u32, age_s: u64) -> Response {
     let challenge = format!(
         "Session error=\"insufficient_user_authentication\", acr_values=\"{level}\", max_age={age_s}"
     );

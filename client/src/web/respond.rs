@@ -3,49 +3,51 @@
 use http::header::SET_COOKIE;
 use http::{Response, StatusCode};
 
-use super::caching::keep_private;
+use super::caching::mark_private;
 use super::config::{OnEnded, SessionConfig};
-use super::cookie::{removal, set};
+use super::cookie::{removal_header, set_cookie_header};
 use super::error::{NotSaved, WebError};
-use super::state::{CookieChange, State};
+use super::state::{CookieChange, RequestState};
 
 /// Returns the final response. Reports a failed save, sets or removes the cookie, and adds caching headers.
-pub(super) fn complete<B: Default>(
+pub(super) fn finalize_response<B: Default>(
     config: &SessionConfig,
-    state: &State,
+    state: &RequestState,
     response: Response<B>,
 ) -> Response<B> {
-    let mut response = match &state.not_saved {
-        Some((problem, error)) => refuse(config.on_ended, *problem, error, response),
+    let mut response = match &state.save_failure {
+        Some((not_saved, error)) => report_save_failure(config.on_ended, *not_saved, error, response),
         None => response,
     };
-    let cookie = match state.cookie {
+    let cookie = match state.cookie_change {
         CookieChange::Keep => None,
-        CookieChange::Set if !state.owns_the_cookie() => None,
-        CookieChange::Set => state.content().and_then(|content| set(&config.cookie, &content)),
-        CookieChange::Remove => removal(&config.cookie),
+        CookieChange::Set if !state.may_set_cookie() => None,
+        CookieChange::Set => {
+            state.cookie_payload().and_then(|content| set_cookie_header(&config.cookie, &content))
+        }
+        CookieChange::Remove => removal_header(&config.cookie),
     };
-    let is_for_all = state.is_for_all && state.not_saved.is_none();
+    let allows_shared_caching = state.allows_shared_caching && state.save_failure.is_none();
     if let Some(cookie) = cookie {
         response.headers_mut().append(SET_COOKIE, cookie);
         // Ignore `allow_shared_caching` here, because a shared cache would give this user's cookie to other
         // users.
-        keep_private(response.headers_mut(), "no-store");
-    } else if state.is_used && !is_for_all {
-        keep_private(response.headers_mut(), "private");
+        mark_private(response.headers_mut(), "no-store");
+    } else if state.is_used && !allows_shared_caching {
+        mark_private(response.headers_mut(), "private");
     }
     response
 }
 
 /// Reports that session changes were not saved. Replaces a non-error response with an empty error response,
 /// unless `OnEnded::PassOn` applies. Always adds the cause to the response's extensions.
-fn refuse<B: Default>(
+fn report_save_failure<B: Default>(
     on_ended: OnEnded,
-    problem: NotSaved,
+    not_saved: NotSaved,
     error: &WebError,
     mut response: Response<B>,
 ) -> Response<B> {
-    let status = match problem {
+    let status = match not_saved {
         NotSaved::Ended | NotSaved::Superseded if on_ended == OnEnded::PassOn => None,
         NotSaved::Ended | NotSaved::Superseded | NotSaved::Unwritten => Some(error.status()),
         NotSaved::NotLoggedOut => Some(StatusCode::SERVICE_UNAVAILABLE),
@@ -55,7 +57,7 @@ fn refuse<B: Default>(
         response = Response::new(B::default());
         *response.status_mut() = status;
     }
-    response.extensions_mut().insert(problem);
+    response.extensions_mut().insert(not_saved);
     response.extensions_mut().insert(error.clone());
     response
 }

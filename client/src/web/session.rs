@@ -9,7 +9,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::error::WebError;
-use super::shared::Shared;
+use super::request_session::RequestSession;
 use super::typed;
 use crate::model::{Auth, Value};
 
@@ -35,7 +35,7 @@ const DEVICE_BYTES_MAX: usize = 128;
 /// - If the handler reads or changes the session, the response is kept out of shared caches. See
 ///   [`WebSession::allow_shared_caching`].
 #[derive(Clone)]
-pub struct WebSession(pub(super) Arc<Shared>);
+pub struct WebSession(pub(super) Arc<RequestSession>);
 
 impl WebSession {
     /// Reads an attribute. Returns `None` if it does not exist.
@@ -45,7 +45,7 @@ impl WebSession {
     pub async fn get<T: DeserializeOwned>(&self, name: &str) -> Result<Option<T>, WebError> {
         self.0.load().await?;
         let state = self.0.state();
-        state.attribute(name).map(|value| typed::decode(name, value)).transpose()
+        state.attribute(name).map(|value| typed::decode_attribute(name, value)).transpose()
     }
 
     /// Sets an attribute to `value`, serialized as JSON. The change is saved when the handler returns.
@@ -54,7 +54,7 @@ impl WebSession {
     /// Fails if `value` cannot be serialized, or if the handler has already returned.
     pub fn insert<T: Serialize + ?Sized>(&self, name: &str, value: &T) -> Result<(), WebError> {
         let text = serde_json::to_string(value).map_err(|_| WebError::encode(name))?;
-        self.0.change(|changes| changes.set(name, Value::Json(text)))
+        self.0.buffer_change(|changes| changes.set(name, Value::Json(text)))
     }
 
     /// Removes an attribute, if it exists. The change is saved when the handler returns.
@@ -62,7 +62,7 @@ impl WebSession {
     /// # Errors
     /// Fails if the handler has already returned.
     pub fn remove(&self, name: &str) -> Result<(), WebError> {
-        self.0.change(|changes| changes.remove(name))
+        self.0.buffer_change(|changes| changes.remove(name))
     }
 
     /// Reads all attributes into a struct, with one field per attribute.
@@ -90,10 +90,10 @@ impl WebSession {
         T: Serialize + DeserializeOwned,
     {
         let mut data: T = self.data().await?;
-        let before = typed::fields(&data)?;
+        let before = typed::to_fields(&data)?;
         let result = change(&mut data);
-        let after = typed::fields(&data)?;
-        self.0.change(|changes| typed::difference(changes, &before, after))?;
+        let after = typed::to_fields(&data)?;
+        self.0.buffer_change(|changes| typed::append_diff(changes, &before, after))?;
         Ok(result)
     }
 
@@ -112,7 +112,7 @@ impl WebSession {
     /// # Errors
     /// Fails if the handler has already returned.
     pub fn add(&self, counter: &str, amount: i64) -> Result<(), WebError> {
-        self.0.change(|changes| changes.add(counter, amount))
+        self.0.buffer_change(|changes| changes.add(counter, amount))
     }
 
     /// Reads the members of a set.
@@ -129,7 +129,7 @@ impl WebSession {
     /// # Errors
     /// Fails if the handler has already returned.
     pub fn add_member(&self, set: &str, member: impl Into<Bytes>) -> Result<(), WebError> {
-        self.0.change(|changes| changes.add_member(set, member))
+        self.0.buffer_change(|changes| changes.add_member(set, member))
     }
 
     /// Removes a member from a set. The change is saved when the handler returns.
@@ -137,7 +137,7 @@ impl WebSession {
     /// # Errors
     /// Fails if the handler has already returned.
     pub fn remove_member(&self, set: &str, member: impl Into<Bytes>) -> Result<(), WebError> {
-        self.0.change(|changes| changes.remove_member(set, member))
+        self.0.buffer_change(|changes| changes.remove_member(set, member))
     }
 
     /// Returns the session's login, or `None` if nobody has logged in.
@@ -157,7 +157,7 @@ impl WebSession {
     /// Fails if the write was rejected or not confirmed. The layer does not retry it, and replaces a
     /// successful response with an error response.
     pub async fn save(&self) -> Result<(), WebError> {
-        self.0.to_the_end(|shared| async move { shared.save().await }).await
+        self.0.run_to_completion(|shared| async move { shared.save().await }).await
     }
 
     /// Declares that the response is the same for every user, although the handler used the session. The
@@ -169,7 +169,7 @@ impl WebSession {
     ///
     /// A response that sets the cookie or reports a failed write is always kept out of shared caches.
     pub fn allow_shared_caching(&self) {
-        self.0.state().is_for_all = true;
+        self.0.state().allows_shared_caching = true;
     }
 
     /// Like [`WebSession::log_in`], but also records a device name, such as the browser's `User-Agent`. The
@@ -178,11 +178,11 @@ impl WebSession {
     /// # Errors
     /// Fails like [`WebSession::log_in`].
     pub async fn log_in_on_device(&self, auth: Auth, device: &str) -> Result<(), WebError> {
-        let device = start_of(device, DEVICE_BYTES_MAX).to_owned();
+        let device = truncate_utf8(device, DEVICE_BYTES_MAX).to_owned();
         // An unset authentication time means that the user has just authenticated.
         let auth_time_ms = if auth.auth_time_ms == 0 { self.0.now_ms() } else { auth.auth_time_ms };
         let auth = Auth { auth_time_ms, ..auth };
-        self.0.to_the_end(|shared| async move { shared.log_in(auth, &device).await }).await
+        self.0.run_to_completion(|shared| async move { shared.log_in(auth, &device).await }).await
     }
 
     /// Logs a principal in. The login is written immediately, together with a new session ID, which prevents
@@ -226,12 +226,12 @@ impl WebSession {
     /// [`WebError::Superseded`] means that a login has just replaced the ID. The cookie is then kept, and the
     /// browser's next request can log out with the new ID.
     pub async fn log_out(&self) -> Result<(), WebError> {
-        self.0.to_the_end(|shared| async move { shared.log_out().await }).await
+        self.0.run_to_completion(|shared| async move { shared.log_out().await }).await
     }
 }
 
 /// Returns the longest prefix of `text` that fits in `bytes_max` bytes and ends at a character boundary.
-fn start_of(text: &str, bytes_max: usize) -> &str {
+fn truncate_utf8(text: &str, bytes_max: usize) -> &str {
     let ends = text.char_indices().map(|(start, character)| start + character.len_utf8());
     let end = ends.take_while(|end| *end <= bytes_max).last().unwrap_or_default();
     text.get(..end).unwrap_or_default()

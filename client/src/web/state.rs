@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
-use super::cookie::{Content, Shown};
+use super::cookie::{CookiePayload, RequestCookie};
 use super::error::{NotSaved, WebError};
 use crate::model::{CausalToken, Changes, Session, SessionId, Value};
 
 /// A live session, as this request last read or wrote it.
-pub(super) struct Live {
+pub(super) struct LiveSession {
     pub(super) id: SessionId,
     pub(super) token: CausalToken,
     pub(super) session: Session,
@@ -18,20 +18,20 @@ pub(super) struct Live {
     pub(super) id_replaced: bool,
 }
 
-impl Live {
+impl LiveSession {
     /// Returns the session ID and causal token to store in the cookie.
-    pub(super) fn content(&self) -> Content {
-        Content { id: self.id.clone(), token: self.token.clone() }
+    pub(super) fn cookie_payload(&self) -> CookiePayload {
+        CookiePayload { id: self.id.clone(), token: self.token.clone() }
     }
 }
 
 /// The status of the request's session.
-pub(super) enum Current {
+pub(super) enum SessionStatus {
     /// The request has no valid session, so it is treated as a new visitor.
-    Nobody,
+    NoSession,
     /// The request has at least one session cookie, which has not been looked up yet.
-    Named(Vec<Shown>),
-    Live(Box<Live>),
+    NotLoaded(Vec<RequestCookie>),
+    Live(Box<LiveSession>),
     /// A login has just replaced the session ID. This request must not overwrite the new cookie that another
     /// response carries.
     Superseded,
@@ -45,66 +45,70 @@ pub(super) enum CookieChange {
     Remove,
 }
 
-pub(super) struct State {
-    pub(super) current: Current,
+pub(super) struct RequestState {
+    pub(super) status: SessionStatus,
     /// Other cookies with the same name whose sessions may be live. The application can remove only the
     /// cookie for its own domain and path, which may be one of these.
-    pub(super) others: Vec<Content>,
+    pub(super) other_cookies: Vec<CookiePayload>,
     /// The buffered changes that have not been written yet.
-    pub(super) pending: Changes,
-    pub(super) cookie: CookieChange,
+    pub(super) pending_changes: Changes,
+    pub(super) cookie_change: CookieChange,
     /// The failed write and its cause, if there was one.
-    pub(super) not_saved: Option<(NotSaved, WebError)>,
+    pub(super) save_failure: Option<(NotSaved, WebError)>,
     /// True if the handler has read or changed the session, so the response may depend on it.
     pub(super) is_used: bool,
     /// True if the handler has declared that the response is the same for every user.
-    pub(super) is_for_all: bool,
+    pub(super) allows_shared_caching: bool,
     /// True once the handler has returned, after which changes are rejected.
-    pub(super) closed: bool,
+    pub(super) is_closed: bool,
 }
 
-impl State {
-    pub(super) fn new(shown: Vec<Shown>) -> Self {
+impl RequestState {
+    pub(super) fn new(cookies: Vec<RequestCookie>) -> Self {
         // A single cookie with an old key can be reissued without a lookup. With several cookies, only the
         // lookup shows which one to reissue.
-        let outdated = matches!(&shown[..], [only] if only.outdated);
+        let outdated = matches!(&cookies[..], [only] if only.uses_old_key);
         Self {
-            current: if shown.is_empty() { Current::Nobody } else { Current::Named(shown) },
-            others: Vec::new(),
-            pending: Changes::new(),
-            cookie: if outdated { CookieChange::Set } else { CookieChange::Keep },
-            not_saved: None,
+            status: if cookies.is_empty() {
+                SessionStatus::NoSession
+            } else {
+                SessionStatus::NotLoaded(cookies)
+            },
+            other_cookies: Vec::new(),
+            pending_changes: Changes::new(),
+            cookie_change: if outdated { CookieChange::Set } else { CookieChange::Keep },
+            save_failure: None,
             is_used: false,
-            is_for_all: false,
-            closed: false,
+            allows_shared_caching: false,
+            is_closed: false,
         }
     }
 
     /// Returns the loaded session, or `None` if no live session is loaded.
     pub(super) fn session(&self) -> Option<&Session> {
-        match &self.current {
-            Current::Live(live) => Some(&live.session),
+        match &self.status {
+            SessionStatus::Live(live) => Some(&live.session),
             _ => None,
         }
     }
 
     /// Returns an attribute's value, with the buffered changes applied.
     pub(super) fn attribute(&self, name: &str) -> Option<&Value> {
-        let held = || self.session().and_then(|session| session.attributes.get(name));
-        self.pending.attribute(name).unwrap_or_else(held)
+        let stored = || self.session().and_then(|session| session.attributes.get(name));
+        self.pending_changes.attribute_change(name).unwrap_or_else(stored)
     }
 
     /// Returns a counter's value, with the buffered changes applied.
     pub(super) fn counter(&self, name: &str) -> i64 {
-        let held = self.session().map_or(0, |session| session.counter(name));
-        held.saturating_add(self.pending.added_to(name))
+        let stored = self.session().map_or(0, |session| session.counter(name));
+        stored.saturating_add(self.pending_changes.counter_delta(name))
     }
 
     /// Returns a set's members, with the buffered changes applied.
     pub(super) fn members(&self, set: &str) -> BTreeSet<Bytes> {
-        let held = self.session().and_then(|session| session.sets.get(set));
-        let mut members = held.cloned().unwrap_or_default();
-        for (member, added) in self.pending.members_of(set) {
+        let stored = self.session().and_then(|session| session.sets.get(set));
+        let mut members = stored.cloned().unwrap_or_default();
+        for (member, added) in self.pending_changes.member_changes(set) {
             if added {
                 members.insert(member.clone())
             } else {
@@ -118,44 +122,45 @@ impl State {
     pub(super) fn attributes(&self) -> BTreeMap<String, Value> {
         let attributes = self.session().map(|session| session.attributes.clone()).unwrap_or_default();
         let mut session = Session { attributes, ..Session::default() };
-        self.pending.apply_to(&mut session);
+        self.pending_changes.apply_to(&mut session);
         session.attributes
     }
 
     /// Returns the session ID and causal token to store in the cookie. Returns `None` if there is no session,
     /// or if several cookies have not been looked up.
-    pub(super) fn content(&self) -> Option<Content> {
-        match &self.current {
-            Current::Named(shown) => match &shown[..] {
-                [only] => Some(only.content.clone()),
+    pub(super) fn cookie_payload(&self) -> Option<CookiePayload> {
+        match &self.status {
+            SessionStatus::NotLoaded(cookies) => match &cookies[..] {
+                [only] => Some(only.payload.clone()),
                 _ => None,
             },
-            Current::Live(live) => Some(live.content()),
-            Current::Nobody | Current::Superseded => None,
+            SessionStatus::Live(live) => Some(live.cookie_payload()),
+            SessionStatus::NoSession | SessionStatus::Superseded => None,
         }
     }
 
     /// Switches to a session that has a new ID, and makes the response set the cookie.
-    pub(super) fn begin(&mut self, live: Live) {
-        (self.current, self.cookie) = (Current::Live(Box::new(live)), CookieChange::Set);
+    pub(super) fn adopt_session(&mut self, live: LiveSession) {
+        (self.status, self.cookie_change) = (SessionStatus::Live(Box::new(live)), CookieChange::Set);
     }
 
     /// Returns false if another request has rotated the ID, because setting the cookie would then overwrite
     /// the new ID.
-    pub(super) fn owns_the_cookie(&self) -> bool {
-        !matches!(&self.current, Current::Live(live) if live.id_replaced)
+    pub(super) fn may_set_cookie(&self) -> bool {
+        !matches!(&self.status, SessionStatus::Live(live) if live.id_replaced)
     }
 
     /// Records that the session has ended. The response removes the cookie, unless another cookie may still
     /// be live.
-    pub(super) fn end(&mut self) {
-        let cookie = if self.others.is_empty() { CookieChange::Remove } else { CookieChange::Keep };
-        (self.current, self.cookie) = (Current::Nobody, cookie);
+    pub(super) fn mark_ended(&mut self) {
+        let cookie_change =
+            if self.other_cookies.is_empty() { CookieChange::Remove } else { CookieChange::Keep };
+        (self.status, self.cookie_change) = (SessionStatus::NoSession, cookie_change);
     }
 
     /// Records that a login in another request has replaced the session ID. The response leaves the cookie
     /// unchanged.
-    pub(super) fn supersede(&mut self) {
-        (self.current, self.cookie) = (Current::Superseded, CookieChange::Keep);
+    pub(super) fn mark_superseded(&mut self) {
+        (self.status, self.cookie_change) = (SessionStatus::Superseded, CookieChange::Keep);
     }
 }

@@ -14,14 +14,14 @@ use crate::model::{Changes, Value, json};
 ///
 /// # Errors
 /// Fails if the attribute contains raw bytes, or JSON that does not match `T`.
-pub(super) fn decode<T: DeserializeOwned>(name: &str, value: &Value) -> Result<T, WebError> {
+pub(super) fn decode_attribute<T: DeserializeOwned>(name: &str, value: &Value) -> Result<T, WebError> {
     // Parse the text directly first, because `T` may support numbers that `serde_json::Value` cannot
     // represent.
     let exact = match value {
         Value::Json(text) => serde_json::from_str(text).ok(),
         Value::Text(_) | Value::Data(_) => None,
     };
-    let decoded = exact.or_else(|| serde_json::from_value(json::read(value)?).ok());
+    let decoded = exact.or_else(|| serde_json::from_value(json::parse_attribute(value)?).ok());
     // Discard serde's error, because it may quote the value.
     decoded.ok_or_else(|| WebError::decode(name))
 }
@@ -34,27 +34,28 @@ pub(super) fn decode<T: DeserializeOwned>(name: &str, value: &Value) -> Result<T
 pub(super) fn from_attributes<T: DeserializeOwned>(
     attributes: &BTreeMap<String, Value>,
 ) -> Result<T, WebError> {
-    let fields = attributes.iter().filter_map(|(name, value)| Some((name.clone(), json::read(value)?)));
+    let fields =
+        attributes.iter().filter_map(|(name, value)| Some((name.clone(), json::parse_attribute(value)?)));
     let fields = Json::Object(fields.collect());
-    serde_json::from_value(fields).map_err(|_| WebError::decode(short_name::<T>()))
+    serde_json::from_value(fields).map_err(|_| WebError::decode(short_type_name::<T>()))
 }
 
 /// Serializes a struct into a map of its fields, omitting null values.
 ///
 /// # Errors
 /// Fails if `data` does not serialize as a JSON object.
-pub(super) fn fields<T: Serialize>(data: &T) -> Result<Map<String, Json>, WebError> {
+pub(super) fn to_fields<T: Serialize>(data: &T) -> Result<Map<String, Json>, WebError> {
     match serde_json::to_value(data) {
         Ok(Json::Object(mut fields)) => {
             fields.retain(|_, value| !value.is_null());
             Ok(fields)
         }
-        _ => Err(WebError::encode(short_name::<T>())),
+        _ => Err(WebError::encode(short_type_name::<T>())),
     }
 }
 
 /// Extends `changes` with the writes and removals that turn `before` into `after`.
-pub(super) fn difference(
+pub(super) fn append_diff(
     mut changes: Changes,
     before: &Map<String, Json>,
     after: Map<String, Json>,
@@ -70,7 +71,7 @@ pub(super) fn difference(
     changes
 }
 
-fn short_name<T>() -> &'static str {
+fn short_type_name<T>() -> &'static str {
     let name = std::any::type_name::<T>();
     name.rsplit("::").next().unwrap_or(name)
 }
@@ -89,7 +90,7 @@ mod tests {
         cart: Vec<String>,
     }
 
-    fn attributes() -> BTreeMap<String, Value> {
+    fn sample_attributes() -> BTreeMap<String, Value> {
         BTreeMap::from([
             ("theme".to_owned(), Value::from("dark")),
             ("coupon".to_owned(), Value::json("7")),
@@ -99,19 +100,19 @@ mod tests {
     }
 
     #[test]
-    fn a_struct_is_read_field_by_field() {
-        let profile: Profile = from_attributes(&attributes()).unwrap();
+    fn deserializes_struct_from_attributes() {
+        let profile: Profile = from_attributes(&sample_attributes()).unwrap();
         assert_eq!(profile, Profile { theme: "dark".into(), coupon: Some(7), cart: Vec::new() });
         assert_eq!(from_attributes::<Profile>(&BTreeMap::new()).unwrap(), Profile::default());
     }
 
     #[test]
     fn only_fields_that_changed_are_written() {
-        let mut profile: Profile = from_attributes(&attributes()).unwrap();
-        let before = fields(&profile).unwrap();
-        assert!(difference(Changes::new(), &before, fields(&profile).unwrap()).is_empty());
+        let mut profile: Profile = from_attributes(&sample_attributes()).unwrap();
+        let before = to_fields(&profile).unwrap();
+        assert!(append_diff(Changes::new(), &before, to_fields(&profile).unwrap()).is_empty());
         (profile.coupon, profile.cart) = (None, vec!["tea".into()]);
-        let changes = difference(Changes::new(), &before, fields(&profile).unwrap());
+        let changes = append_diff(Changes::new(), &before, to_fields(&profile).unwrap());
         assert_eq!(changes, Changes::new().remove("coupon").set("cart", Value::json(r#"["tea"]"#)));
     }
 
@@ -120,13 +121,13 @@ mod tests {
         let secret = BTreeMap::from([("theme".to_owned(), Value::json(r#"{"secret":1}"#))]);
         let error = from_attributes::<Profile>(&secret).unwrap_err();
         assert_eq!(error.to_string(), r#"cannot deserialize "Profile" from the session"#);
-        let error = decode::<u32>("pin", &Value::from("secret")).unwrap_err();
+        let error = decode_attribute::<u32>("pin", &Value::from("secret")).unwrap_err();
         assert!(!format!("{error} {error:?}").contains("secret"), "{error:?}");
-        assert!(decode::<String>("raw", &Value::from(vec![1])).is_err());
+        assert!(decode_attribute::<String>("raw", &Value::from(vec![1])).is_err());
     }
 
     #[test]
-    fn what_is_no_struct_has_no_fields() {
-        assert!(matches!(fields(&[1, 2]), Err(WebError::Encode { .. })));
+    fn rejects_value_that_is_not_a_struct() {
+        assert!(matches!(to_fields(&[1, 2]), Err(WebError::Encode { .. })));
     }
 }

@@ -11,30 +11,34 @@ use sojourn_docs::Page;
 ///
 /// A default that is formatted as code must also match the field's value.
 #[track_caller]
-fn check(page: &str, heading: &str, settings: &[&dyn Debug]) {
-    let field = |line: &str| {
+fn assert_settings_documented(page: &str, heading: &str, settings: &[&dyn Debug]) {
+    let parse_field = |line: &str| {
         let line = line.strip_prefix("    ").filter(|line| !line.starts_with([' ', '}', ']', ')']))?;
         let (name, value) = line.split_once(": ")?;
         Some((name.to_owned(), value.trim_end_matches(',').replace('"', "")))
     };
     let text: String = settings.iter().map(|settings| format!("{settings:#?}\n")).collect();
-    let fields: BTreeMap<String, String> = text.lines().filter_map(field).collect();
-    let mut shown = BTreeMap::new();
-    for row in Page::read(page).unwrap().table(heading) {
+    let fields: BTreeMap<String, String> = text.lines().filter_map(parse_field).collect();
+    let mut documented = BTreeMap::new();
+    for row in Page::read(page).unwrap().table_rows(heading) {
         let name = row[0].trim_matches('`').to_owned();
         let default = row[1].strip_prefix('`').and_then(|default| default.strip_suffix('`'));
         let default = default.map_or_else(|| fields.get(&name).cloned().unwrap_or_default(), str::to_owned);
-        shown.insert(name, default);
+        documented.insert(name, default);
     }
-    assert_eq!(shown, fields, "{page}");
+    assert_eq!(documented, fields, "{page}");
 }
 
 #[test]
 fn every_setting_is_documented_with_its_default() {
-    check(
+    assert_settings_documented(
         "docs/guides/rust-client.md",
         "Settings",
         &[&ClientConfig::new(["127.0.0.1:7001"], "dev", TlsConfig::default())],
     );
-    check("docs/guides/rust-web.md", "Settings", &[&SessionConfig::new("shop"), &CookieConfig::default()]);
+    assert_settings_documented(
+        "docs/guides/rust-web.md",
+        "Settings",
+        &[&SessionConfig::new("shop"), &CookieConfig::default()],
+    );
 }

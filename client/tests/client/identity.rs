@@ -2,9 +2,9 @@
 
 use sojourn_client::{ClientConfig, ConfigError, Error};
 
-use crate::support::{Authority, Cluster};
+use crate::support::{Cluster, TestCa};
 
-async fn refusal(cluster: &Cluster, mut config: ClientConfig) -> String {
+async fn connect_error_message(cluster: &Cluster, mut config: ClientConfig) -> String {
     config.request_timeout_ms = 300;
     match cluster.connect(config).await {
         Err(Error::Unavailable(details)) => details.message,
@@ -13,26 +13,26 @@ async fn refusal(cluster: &Cluster, mut config: ClientConfig) -> String {
 }
 
 #[tokio::test]
-async fn a_node_of_another_cluster_is_refused() {
+async fn rejects_node_of_another_cluster() {
     let cluster = Cluster::start(&[("eu", "eu-1")]);
     let mut config = cluster.config("eu-1");
     config.cluster_id = "prod".into();
-    let message = refusal(&cluster, config).await;
+    let message = connect_error_message(&cluster, config).await;
     assert!(message.contains("sojourn://dev/node/eu/eu-1"), "{message}");
     assert!(message.contains("sojourn://prod/node/"), "{message}");
 }
 
 #[tokio::test]
-async fn a_node_that_an_unknown_authority_signed_is_refused() {
+async fn rejects_node_signed_by_unknown_ca() {
     let cluster = Cluster::start(&[("eu", "eu-1")]);
     let mut config = cluster.config("eu-1");
-    config.tls.ca_pem = Authority::new().issue("sojourn://dev/client/test").ca_pem;
-    let message = refusal(&cluster, config).await;
+    config.tls.ca_pem = TestCa::new().issue("sojourn://dev/client/test").ca_pem;
+    let message = connect_error_message(&cluster, config).await;
     assert!(message.contains("invalid peer certificate"), "{message}");
 }
 
 #[tokio::test]
-async fn a_node_that_goes_by_anothers_address_is_refused() {
+async fn rejects_node_at_another_nodes_address() {
     let cluster = Cluster::start(&[("eu", "eu-1"), ("eu", "eu-2")]);
     let mut config = cluster.config("eu-2").address_override("eu-1:1", "eu-2:1");
     config.retries_max = 0;
@@ -42,7 +42,7 @@ async fn a_node_that_goes_by_anothers_address_is_refused() {
 }
 
 #[tokio::test]
-async fn unusable_certificates_are_told_apart() {
+async fn distinguishes_malformed_key_from_mismatched_key() {
     let cluster = Cluster::start(&[("eu", "eu-1")]);
     let mut config = cluster.config("eu-1");
     config.tls.key_pem = "no key".into();
@@ -51,7 +51,7 @@ async fn unusable_certificates_are_told_apart() {
     };
     assert_eq!(field, "tls.key_pem");
     let mut config = cluster.config("eu-1");
-    config.tls.key_pem = cluster.authority.issue("sojourn://dev/client/other").key_pem;
+    config.tls.key_pem = cluster.ca.issue("sojourn://dev/client/other").key_pem;
     let Err(Error::Config(ConfigError::Invalid { problem, .. })) = cluster.connect(config).await else {
         panic!()
     };

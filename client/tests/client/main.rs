@@ -16,6 +16,6 @@ mod read_cache;
 mod support;
 #[cfg(feature = "tower-sessions")]
 mod tower_store;
-mod typed;
+mod typed_api;
 #[cfg(feature = "web")]
 mod web;

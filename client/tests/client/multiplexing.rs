@@ -5,30 +5,30 @@ use std::sync::atomic::Ordering;
 use futures::future::join_all;
 use sojourn_client::{Changes, Error, SessionId};
 
-use crate::support::{Behaviour, Cluster, eventually};
+use crate::support::{Behavior, Cluster, eventually};
 
 #[tokio::test]
-async fn many_callers_share_few_streams_and_each_gets_its_own_answer() {
+async fn concurrent_requests_share_streams_and_get_matching_responses() {
     let cluster = Cluster::start(&[("eu", "eu-1")]);
     let client = cluster.connect(cluster.config("eu-1")).await.unwrap();
-    let names: Vec<SessionId> = (0..500).map(|number| format!("session-{number}").into()).collect();
-    let created = names.iter().map(|id| {
+    let ids: Vec<SessionId> = (0..500).map(|number| format!("session-{number}").into()).collect();
+    let created = ids.iter().map(|id| {
         client.create("shop").adopted_id(id).changes(Changes::new().set("me", id.reveal())).into_future()
     });
     assert!(join_all(created).await.iter().all(Result::is_ok));
 
-    let reads = join_all(names.iter().map(|id| client.get("shop", id).into_future())).await;
-    for (id, read) in names.iter().zip(reads) {
+    let reads = join_all(ids.iter().map(|id| client.get("shop", id).into_future())).await;
+    for (id, read) in ids.iter().zip(reads) {
         assert_eq!(read.unwrap().session.text("me"), Some(id.reveal()));
     }
-    let seen = cluster.seen("eu-1");
-    assert_eq!(seen.streams.load(Ordering::SeqCst), 2, "streams_per_node");
-    let messages = seen.messages.load(Ordering::SeqCst);
+    let node_state = cluster.node_state("eu-1");
+    assert_eq!(node_state.streams_opened_total.load(Ordering::SeqCst), 2, "streams_per_node");
+    let messages = node_state.messages_received.load(Ordering::SeqCst);
     assert!(messages < 200, "1000 calls must be packed together, not sent in {messages} messages");
 }
 
 #[tokio::test]
-async fn a_batch_has_an_outcome_for_each_id_in_order() {
+async fn batch_get_returns_one_result_per_id_in_order() {
     let cluster = Cluster::start(&[("eu", "eu-1")]);
     let client = cluster.connect(cluster.config("eu-1")).await.unwrap();
     let first = client.create("shop").changes(Changes::new().set("n", "1")).await.unwrap().id;
@@ -41,23 +41,23 @@ async fn a_batch_has_an_outcome_for_each_id_in_order() {
 }
 
 #[tokio::test]
-async fn a_caller_that_goes_leaves_nothing_behind() {
+async fn timed_out_requests_release_their_in_flight_slots() {
     let cluster = Cluster::start(&[("eu", "eu-1")]);
     let mut config = cluster.config("eu-1");
     (config.in_flight_max, config.streams_per_node) = (2, 1);
     let client = cluster.connect(config).await.unwrap();
     let id = client.create("shop").await.unwrap().id;
-    cluster.behave("eu-1", Behaviour::Silent);
+    cluster.set_behavior("eu-1", Behavior::Unresponsive);
     for _ in 0..10 {
-        let given_up = client.get("shop", &id).timeout_ms(20).await;
-        assert!(matches!(given_up, Err(Error::DeadlineExceeded)), "{given_up:?}");
+        let timed_out = client.get("shop", &id).timeout_ms(20).await;
+        assert!(matches!(timed_out, Err(Error::DeadlineExceeded)), "{timed_out:?}");
     }
-    cluster.behave("eu-1", Behaviour::Answer);
+    cluster.set_behavior("eu-1", Behavior::Normal);
     assert!(client.get("shop", &id).await.is_ok(), "ten lost calls must not use up two places");
 }
 
 #[tokio::test]
-async fn a_call_that_is_too_large_is_refused_alone() {
+async fn oversized_request_fails_without_affecting_others() {
     let cluster = Cluster::start(&[("eu", "eu-1")]);
     let mut config = cluster.config("eu-1");
     config.call_bytes_max = 1_000;
@@ -70,7 +70,7 @@ async fn a_call_that_is_too_large_is_refused_alone() {
 }
 
 #[tokio::test]
-async fn the_last_client_closes_the_streams() {
+async fn dropping_last_client_clone_closes_streams() {
     let cluster = Cluster::start(&[("eu", "eu-1")]);
     let client = cluster.connect(cluster.config("eu-1")).await.unwrap();
     client.create("shop").await.unwrap();

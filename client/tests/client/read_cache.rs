@@ -16,75 +16,75 @@ async fn start(cache: Option<ReadCacheConfig>) -> (Cluster, Client, SessionId) {
     (cluster, client, id)
 }
 
-fn reads(cluster: &Cluster) -> usize {
-    cluster.calls("eu-1").iter().filter(|call| matches!(call, Call::Get(_))).count()
+fn get_request_count(cluster: &Cluster) -> usize {
+    cluster.received_requests("eu-1").iter().filter(|call| matches!(call, Call::Get(_))).count()
 }
 
-async fn theme(client: &Client, id: &SessionId) -> Option<String> {
+async fn read_theme(client: &Client, id: &SessionId) -> Option<String> {
     client.get("shop", id).await.unwrap().session.text("theme").map(str::to_owned)
 }
 
 #[tokio::test]
-async fn it_is_off_unless_asked_for() {
+async fn cache_is_disabled_by_default() {
     let (cluster, client, id) = start(None).await;
-    theme(&client, &id).await;
-    theme(&client, &id).await;
-    assert_eq!(reads(&cluster), 2);
+    read_theme(&client, &id).await;
+    read_theme(&client, &id).await;
+    assert_eq!(get_request_count(&cluster), 2);
 }
 
 #[tokio::test]
-async fn a_read_is_served_again_until_it_is_too_old() {
+async fn serves_cached_read_until_max_age() {
     let (cluster, client, id) = start(Some(ReadCacheConfig::new(5_000))).await;
     let other = cluster.connect(cluster.config("eu-1")).await.unwrap();
-    assert_eq!(theme(&client, &id).await.as_deref(), Some("dark"));
+    assert_eq!(read_theme(&client, &id).await.as_deref(), Some("dark"));
     other.update("shop", &id, Changes::new().set("theme", "light")).await.unwrap();
-    assert_eq!(theme(&client, &id).await.as_deref(), Some("dark"), "late, as was asked for");
-    assert_eq!(reads(&cluster), 1);
+    assert_eq!(read_theme(&client, &id).await.as_deref(), Some("dark"), "late, as was asked for");
+    assert_eq!(get_request_count(&cluster), 1);
     tokio::time::pause();
     tokio::time::advance(Duration::from_millis(5_001)).await;
     tokio::time::resume();
-    assert_eq!(theme(&client, &id).await.as_deref(), Some("light"));
+    assert_eq!(read_theme(&client, &id).await.as_deref(), Some("light"));
 }
 
 #[tokio::test]
-async fn own_writes_are_seen_at_once() {
+async fn client_sees_its_own_writes_immediately() {
     let (_cluster, client, id) = start(Some(ReadCacheConfig::new(60_000))).await;
-    theme(&client, &id).await;
+    read_theme(&client, &id).await;
     client.update("shop", &id, Changes::new().set("theme", "light")).await.unwrap();
-    assert_eq!(theme(&client, &id).await.as_deref(), Some("light"));
+    assert_eq!(read_theme(&client, &id).await.as_deref(), Some("light"));
     client.revoke("shop", &id, "logout").await.unwrap();
     assert!(matches!(client.get("shop", &id).await, Err(Error::Revoked(_))));
 }
 
 #[tokio::test]
-async fn a_logout_elsewhere_is_late_by_the_age_at_most() {
+async fn logout_by_another_client_leaves_cache_stale_until_next_write() {
     let (cluster, client, id) = start(Some(ReadCacheConfig::new(5_000))).await;
     let other = cluster.connect(cluster.config("eu-1")).await.unwrap();
-    theme(&client, &id).await;
+    read_theme(&client, &id).await;
     other.revoke("shop", &id, "logout").await.unwrap();
-    assert_eq!(theme(&client, &id).await.as_deref(), Some("dark"));
+    assert_eq!(read_theme(&client, &id).await.as_deref(), Some("dark"));
     let written = client.update("shop", &id, Changes::new().set("theme", "light")).await;
     assert!(matches!(written, Err(Error::Revoked(_))), "no write is answered from a cache");
     assert!(matches!(client.get("shop", &id).await, Err(Error::Revoked(_))), "and it is known now");
 }
 
 #[tokio::test]
-async fn a_read_that_asks_for_more_goes_to_a_node() {
+async fn quorum_read_or_newer_token_bypasses_cache() {
     let (cluster, client, id) = start(Some(ReadCacheConfig::new(60_000))).await;
-    theme(&client, &id).await;
+    read_theme(&client, &id).await;
     client.get("shop", &id).consistency(Consistency::LocalQuorum).await.unwrap();
-    assert_eq!(reads(&cluster), 2);
+    assert_eq!(get_request_count(&cluster), 2);
     let newer = sojourn_client::CausalToken::from_bytes("newer");
     client.get("shop", &id).after(&newer).await.unwrap();
-    assert_eq!(reads(&cluster), 3);
+    assert_eq!(get_request_count(&cluster), 3);
     client.get("shop", &id).after(&newer).await.unwrap();
-    assert_eq!(reads(&cluster), 3, "it has been seen by now");
+    assert_eq!(get_request_count(&cluster), 3, "it has been seen by now");
     client.get("other", &id).await.unwrap();
-    assert_eq!(reads(&cluster), 4, "another namespace is another session");
+    assert_eq!(get_request_count(&cluster), 4, "another namespace is another session");
 }
 
 #[tokio::test]
-async fn limits_are_checked() {
+async fn rejects_out_of_range_cache_settings() {
     let cluster = Cluster::start(&[("eu", "eu-1")]);
     let good = ReadCacheConfig::new(1_000);
     for cache in [

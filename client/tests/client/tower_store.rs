@@ -15,7 +15,7 @@ async fn start() -> (Cluster, Client, SojournStore) {
     (cluster, client, store)
 }
 
-async fn created(store: &SojournStore) -> Record {
+async fn create_record(store: &SojournStore) -> Record {
     let expiry_date = OffsetDateTime::now_utc() + Duration::hours(1);
     let mut record = Record { id: Id::default(), data: [("cart".to_owned(), json!(1))].into(), expiry_date };
     store.create(&mut record).await.unwrap();
@@ -23,9 +23,9 @@ async fn created(store: &SojournStore) -> Record {
 }
 
 #[tokio::test]
-async fn what_is_saved_is_loaded() {
+async fn loads_saved_record() {
     let (_cluster, _client, store) = start().await;
-    let record = created(&store).await;
+    let record = create_record(&store).await;
     let mut loaded = store.load(&record.id).await.unwrap().unwrap();
     assert_eq!(loaded.data["cart"], json!(1));
     loaded.data.insert("user".into(), json!("ada"));
@@ -35,44 +35,44 @@ async fn what_is_saved_is_loaded() {
 }
 
 #[tokio::test]
-async fn requests_at_the_same_time_keep_each_others_fields() {
+async fn concurrent_saves_preserve_each_others_fields() {
     let (_cluster, _client, store) = start().await;
-    let id = created(&store).await.id;
-    let mut one = store.load(&id).await.unwrap().unwrap();
-    let mut other = store.load(&id).await.unwrap().unwrap();
-    one.data.insert("theme".into(), json!("dark"));
-    other.data.remove("cart");
-    store.save(&one).await.unwrap();
-    store.save(&other).await.unwrap();
+    let id = create_record(&store).await.id;
+    let mut first = store.load(&id).await.unwrap().unwrap();
+    let mut second = store.load(&id).await.unwrap().unwrap();
+    first.data.insert("theme".into(), json!("dark"));
+    second.data.remove("cart");
+    store.save(&first).await.unwrap();
+    store.save(&second).await.unwrap();
     let merged = store.load(&id).await.unwrap().unwrap();
     assert_eq!(merged.data.get("theme"), Some(&json!("dark")));
     assert_eq!(merged.data.get("cart"), None);
 }
 
 #[tokio::test]
-async fn a_save_never_brings_a_session_back() {
+async fn save_never_resurrects_deleted_session() {
     let (_cluster, _client, store) = start().await;
-    let mut record = created(&store).await;
+    let mut record = create_record(&store).await;
     store.delete(&record.id).await.unwrap();
     store.delete(&record.id).await.unwrap();
     record.data.insert("user".into(), json!("eve"));
     assert!(store.save(&record).await.is_err());
     assert!(store.load(&record.id).await.unwrap().is_none());
-    let never = Record { id: Id::default(), ..record };
-    assert!(store.save(&never).await.is_err(), "save inserts nothing");
+    let never_created = Record { id: Id::default(), ..record };
+    assert!(store.save(&never_created).await.is_err(), "save inserts nothing");
 }
 
 #[tokio::test]
-async fn an_id_that_is_taken_is_not_shared() {
+async fn create_generates_new_id_on_collision() {
     let (_cluster, _client, store) = start().await;
-    let first = created(&store).await;
+    let first = create_record(&store).await;
     let mut second = first.clone();
     store.create(&mut second).await.unwrap();
     assert_ne!(first.id, second.id);
 }
 
 #[tokio::test]
-async fn the_frameworks_session_works_with_it() {
+async fn supports_tower_session_lifecycle() {
     let (_cluster, client, store) = start().await;
     let expiry = Some(Expiry::OnInactivity(Duration::minutes(30)));
     let session = Session::new(None, store.clone().into(), expiry);
@@ -93,8 +93,8 @@ async fn the_frameworks_session_works_with_it() {
     session.clear().await;
     session.insert("theme", "dark").await.unwrap();
     session.save().await.unwrap();
-    let left = client.get("shop", &after.to_string().into()).await.unwrap().session;
-    assert_eq!(left.attributes.keys().collect::<Vec<_>>(), ["theme"]);
+    let remaining = client.get("shop", &after.to_string().into()).await.unwrap().session;
+    assert_eq!(remaining.attributes.keys().collect::<Vec<_>>(), ["theme"]);
     session.flush().await.unwrap();
     assert!(store.load(&after).await.unwrap().is_none());
 }

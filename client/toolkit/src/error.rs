@@ -9,7 +9,7 @@ use serde_json::{Value as Json, json};
 use sojourn_client::Partial;
 
 /// The error reason that a node returns for an unknown session.
-const NOT_FOUND: &str = "SESSION_NOT_FOUND";
+const NOT_FOUND_REASON: &str = "SESSION_NOT_FOUND";
 
 /// The error of a failed command. The variant determines the exit code:
 ///
@@ -28,10 +28,10 @@ pub enum CliError {
     Unreachable(String),
     /// The request timed out. If it was a write, it may still have been applied.
     #[error("{0}")]
-    NoAnswer(String),
+    TimedOut(String),
     /// The cluster rejected the request.
     #[error("{message}")]
-    Refused {
+    Rejected {
         /// The machine-readable error reason, such as `SESSION_NOT_FOUND`.
         reason: String,
         /// The human-readable error message.
@@ -39,18 +39,18 @@ pub enum CliError {
     },
     /// A write was applied, but too few replicas confirmed it in time.
     #[error("{0}")]
-    Partial(Box<Partial>),
+    PartialSuccess(Box<Partial>),
     /// A revocation was accepted, but some of the regions that the command waited for have not applied it.
     #[error("{0}")]
-    Pending(String),
+    RevocationPending(String),
     /// A membership change was accepted, but was still in progress when the command stopped waiting.
     #[error("{0}")]
-    Unfinished(String),
+    ChangeInProgress(String),
     /// An I/O operation failed.
-    #[error("{what}: {source}")]
+    #[error("{context}: {source}")]
     Io {
         /// A description of the failed operation, such as "cannot read FILE".
-        what: String,
+        context: String,
         /// The underlying I/O error.
         source: io::Error,
     },
@@ -64,22 +64,22 @@ pub enum CliError {
 
 impl CliError {
     /// Wraps an I/O error with a description of the failed operation.
-    pub fn io(what: impl Into<String>, source: io::Error) -> Self {
-        Self::Io { what: what.into(), source }
+    pub fn io(description: impl Into<String>, source: io::Error) -> Self {
+        Self::Io { context: description.into(), source }
     }
 
     /// Wraps an I/O error with a description of the failed operation and the path of the file.
-    pub fn file(what: &str, path: &Path, source: io::Error) -> Self {
-        Self::io(format!("{what} {}", path.display()), source)
+    pub fn file_io(description: &str, path: &Path, source: io::Error) -> Self {
+        Self::io(format!("{description} {}", path.display()), source)
     }
 
     /// Returns the process exit code for this error.
     pub fn exit_code(&self) -> u8 {
         match self {
             Self::Usage(_) => 2,
-            Self::Unreachable(_) | Self::NoAnswer(_) => 3,
-            Self::Refused { .. } => 4,
-            Self::Partial(_) | Self::Pending(_) | Self::Unfinished(_) => 5,
+            Self::Unreachable(_) | Self::TimedOut(_) => 3,
+            Self::Rejected { .. } => 4,
+            Self::PartialSuccess(_) | Self::RevocationPending(_) | Self::ChangeInProgress(_) => 5,
             Self::Io { .. } | Self::ChecksFailed(_) | Self::Failed(_) => 1,
         }
     }
@@ -87,46 +87,46 @@ impl CliError {
     /// Returns the error as JSON. Partial successes and pending revocations are under the key `partial`, and
     /// all other errors are under `error`.
     pub(crate) fn to_json(&self) -> Json {
-        let mut facts = json!({ "reason": self.kind(), "message": self.to_string() });
+        let mut fields = json!({ "reason": self.reason_code(), "message": self.to_string() });
         let partial = match self {
-            Self::Partial(partial) => partial,
-            Self::Pending(_) => return json!({ "partial": facts }),
-            _ => return json!({ "error": facts }),
+            Self::PartialSuccess(partial) => partial,
+            Self::RevocationPending(_) => return json!({ "partial": fields }),
+            _ => return json!({ "error": fields }),
         };
-        facts["applied_regions"] = json!(partial.applied);
-        facts["pending_regions"] = json!(partial.pending);
-        facts["causal_token"] = STANDARD.encode(partial.token.as_bytes()).into();
+        fields["applied_regions"] = json!(partial.applied);
+        fields["pending_regions"] = json!(partial.pending);
+        fields["causal_token"] = STANDARD.encode(partial.token.as_bytes()).into();
         if let Some(id) = &partial.new_id {
-            facts["session_id"] = id.reveal().into();
+            fields["session_id"] = id.reveal().into();
         }
-        json!({ "partial": facts })
+        json!({ "partial": fields })
     }
 
     /// Rewrites a "session not found" error to name the namespace and region that were searched, and to
     /// suggest a fix. Returns other errors unchanged.
-    pub fn sought_in(self, namespace: &str, region: &str) -> Self {
-        let Self::Refused { reason, message } = self else { return self };
-        if reason != NOT_FOUND {
-            return Self::Refused { reason, message };
+    pub fn with_not_found_hint(self, namespace: &str, region: &str) -> Self {
+        let Self::Rejected { reason, message } = self else { return self };
+        if reason != NOT_FOUND_REASON {
+            return Self::Rejected { reason, message };
         }
         let message = format!(
             "session not found in namespace {namespace}, in region {region} or any other: the ID is unknown \
              or the session has expired. If it is in another namespace, pass --namespace NAME (`sojourn \
              namespace list` shows all namespaces)"
         );
-        Self::Refused { reason, message }
+        Self::Rejected { reason, message }
     }
 
-    /// Returns the machine-readable reason for the JSON output, such as `TIMED_OUT`.
-    pub(crate) fn kind(&self) -> &str {
+    /// Returns the machine-readable reason for the JSON output, such as `TIMEOUT_ERROR_TEXT`.
+    pub(crate) fn reason_code(&self) -> &str {
         match self {
             Self::Usage(_) => "USAGE",
             Self::Unreachable(_) => "UNREACHABLE",
-            Self::NoAnswer(_) => "TIMED_OUT",
-            Self::Refused { reason, .. } => reason,
-            Self::Partial(partial) => &partial.details.reason,
-            Self::Pending(_) => "NOT_APPLIED_YET",
-            Self::Unfinished(_) => "UNFINISHED",
+            Self::TimedOut(_) => "TIMED_OUT",
+            Self::Rejected { reason, .. } => reason,
+            Self::PartialSuccess(partial) => &partial.details.reason,
+            Self::RevocationPending(_) => "NOT_APPLIED_YET",
+            Self::ChangeInProgress(_) => "UNFINISHED",
             Self::Io { .. } => "IO",
             Self::ChecksFailed(_) => "CHECKS_FAILED",
             Self::Failed(_) => "FAILED",
@@ -136,7 +136,7 @@ impl CliError {
 
 /// Formats a client error. For an invalid argument or an exceeded limit, appends the name of the offending
 /// item if the node reported one.
-fn message(error: &sojourn_client::Error) -> String {
+fn format_client_error(error: &sojourn_client::Error) -> String {
     use sojourn_client::Error::{InvalidArgument, LimitExceeded};
     match error {
         InvalidArgument(details) | LimitExceeded(details) => match details.metadata.get("name") {
@@ -157,10 +157,12 @@ impl From<sojourn_client::Error> for CliError {
             sojourn_client::Error::Unavailable(_) => Self::Unreachable(format!(
                 "no node could be reached: {error}; check that the cluster is running and reachable"
             )),
-            sojourn_client::Error::DeadlineExceeded => Self::NoAnswer(error.to_string()),
-            sojourn_client::Error::Partial(partial) => Self::Partial(partial),
+            sojourn_client::Error::DeadlineExceeded => Self::TimedOut(error.to_string()),
+            sojourn_client::Error::Partial(partial) => Self::PartialSuccess(partial),
             sojourn_client::Error::Config(error) => Self::Usage(error.to_string()),
-            other => Self::Refused { reason: other.reason().to_owned(), message: message(&other) },
+            other => {
+                Self::Rejected { reason: other.reason().to_owned(), message: format_client_error(&other) }
+            }
         }
     }
 }

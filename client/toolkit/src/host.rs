@@ -26,7 +26,7 @@ pub fn spawn<T: Send + 'static>(task: impl Future<Output = T> + Send + 'static) 
 }
 
 /// Returns a new random number generator, seeded by the operating system.
-pub fn random() -> rand::rngs::StdRng {
+pub fn new_rng() -> rand::rngs::StdRng {
     use rand::SeedableRng;
     rand::rngs::StdRng::from_os_rng()
 }

@@ -15,12 +15,12 @@
 //! Start with `cluster/mod.rs`.
 
 pub mod args;
-pub mod authority;
+pub mod certificate_authority;
 pub mod cluster;
 pub mod dev_ca;
 pub mod error;
 pub mod host;
 pub mod output;
-pub mod private;
+pub mod private_files;
 pub mod progress;
 pub mod wan;

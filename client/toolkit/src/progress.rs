@@ -6,7 +6,7 @@ use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
 use crate::output::Output;
 
-const TICK: Duration = Duration::from_millis(200);
+const REDRAW_INTERVAL: Duration = Duration::from_millis(200);
 
 /// A one-line progress spinner. It is hidden when the output is not interactive.
 pub struct Progress(ProgressBar);
@@ -21,12 +21,12 @@ impl Progress {
         if let Ok(style) = ProgressStyle::with_template("{spinner} [{elapsed}] {msg}") {
             bar.set_style(style);
         }
-        bar.enable_steady_tick(TICK);
+        bar.enable_steady_tick(REDRAW_INTERVAL);
         Self(bar)
     }
 
     /// Shows `text` as the current step.
-    pub fn step(&self, text: impl Into<String>) {
+    pub fn set_step(&self, text: impl Into<String>) {
         self.0.set_message(text.into());
     }
 }

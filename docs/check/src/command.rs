@@ -3,7 +3,7 @@
 use clap::error::ErrorKind;
 
 use crate::shell;
-use crate::{Error, Page, pages};
+use crate::{Error, Page, read_all_pages};
 
 /// The project's binaries. Each has a test that checks its documented commands.
 pub const PROGRAMS: [&str; 3] = ["sojourn", "sojournd", "sojourn-sim"];
@@ -12,34 +12,35 @@ pub const PROGRAMS: [&str; 3] = ["sojourn", "sojournd", "sojourn-sim"];
 #[derive(Debug)]
 pub struct Command {
     /// The location of the command's code block or inline code, as `path:line`.
-    pub place: String,
+    pub location: String,
     /// The program name without its directory, followed by the arguments.
     pub words: Vec<String>,
     /// Whether the command is inline code in a sentence, where required arguments may be omitted.
-    pub is_mention: bool,
+    pub is_inline: bool,
     /// Whether `.ci/readme-examples` executes the command.
-    pub is_played: bool,
+    pub is_run_in_ci: bool,
 }
 
 /// Returns the commands in the shell code blocks of all pages.
 ///
 /// # Errors
 /// Fails if a page cannot be read, or if a code block uses unsupported shell syntax.
-pub fn commands() -> Result<Vec<Command>, Error> {
+pub fn documented_commands() -> Result<Vec<Command>, Error> {
     let mut commands = Vec::new();
-    for block in pages()?.iter().flat_map(Page::blocks) {
+    for block in read_all_pages()?.iter().flat_map(Page::code_blocks) {
         if !matches!(block.language.as_str(), "sh" | "bash" | "shell" | "console") {
             continue;
         }
-        let of_block = shell::commands(&block.text);
-        let of_block = of_block.map_err(|problem| Error::Block { place: block.place.clone(), problem })?;
+        let block_commands = shell::parse_commands(&block.text);
+        let block_commands =
+            block_commands.map_err(|problem| Error::Block { location: block.location.clone(), problem })?;
         let command = |words| Command {
-            place: block.place.clone(),
-            words: without_cargo(words),
-            is_mention: false,
-            is_played: block.is_played,
+            location: block.location.clone(),
+            words: unwrap_cargo_run(words),
+            is_inline: false,
+            is_run_in_ci: block.is_run_in_ci,
         };
-        commands.extend(of_block.into_iter().map(command));
+        commands.extend(block_commands.into_iter().map(command));
     }
     Ok(commands)
 }
@@ -50,21 +51,23 @@ pub fn commands() -> Result<Vec<Command>, Error> {
 /// # Errors
 /// Fails if a command does not parse, or for the same reasons as [`documented_commands`].
 pub fn check_commands(parser: &clap::Command) -> Result<usize, Error> {
-    let mut found = commands()?;
-    for (place, text) in pages()?.iter().flat_map(Page::inline_code) {
+    let mut invocations = documented_commands()?;
+    for (place, text) in read_all_pages()?.iter().flat_map(Page::inline_code) {
         // Most inline code is not a shell command, so ignore text that does not parse as one.
-        let of_text = shell::commands(&text).unwrap_or_default();
-        let mention = |words| Command { place: place.clone(), words, is_mention: true, is_played: false };
-        found.extend(of_text.into_iter().map(mention));
+        let inline_commands = shell::parse_commands(&text).unwrap_or_default();
+        let mention =
+            |words| Command { location: place.clone(), words, is_inline: true, is_run_in_ci: false };
+        invocations.extend(inline_commands.into_iter().map(mention));
     }
-    found.retain(|command| command.words.first().is_some_and(|first| first == parser.get_name()));
-    let problems: Vec<String> = found.iter().filter_map(|command| problem(parser, command)).collect();
-    if problems.is_empty() { Ok(found.len()) } else { Err(Error::Commands(problems.join("\n"))) }
+    invocations.retain(|command| command.words.first().is_some_and(|first| first == parser.get_name()));
+    let problems: Vec<String> =
+        invocations.iter().filter_map(|command| describe_parse_error(parser, command)).collect();
+    if problems.is_empty() { Ok(invocations.len()) } else { Err(Error::InvalidCommands(problems.join("\n"))) }
 }
 
-fn problem(parser: &clap::Command, command: &Command) -> Option<String> {
+fn describe_parse_error(parser: &clap::Command, command: &Command) -> Option<String> {
     let error = parser.clone().try_get_matches_from(&command.words).err()?;
-    let is_short = matches!(
+    let is_incomplete = matches!(
         error.kind(),
         ErrorKind::MissingRequiredArgument
             | ErrorKind::MissingSubcommand
@@ -72,12 +75,12 @@ fn problem(parser: &clap::Command, command: &Command) -> Option<String> {
     );
     // clap reports `--help` and `--version` as errors that print to standard output. Those commands are
     // valid.
-    let is_fine = !error.use_stderr() || command.is_mention && is_short;
-    (!is_fine).then(|| format!("{}: {}: {error}", command.place, command.words.join(" ")))
+    let is_acceptable = !error.use_stderr() || command.is_inline && is_incomplete;
+    (!is_acceptable).then(|| format!("{}: {}: {error}", command.location, command.words.join(" ")))
 }
 
 /// Rewrites `cargo run --bin NAME -- ARGUMENTS` as `NAME ARGUMENTS`. Returns other commands unchanged.
-fn without_cargo(words: Vec<String>) -> Vec<String> {
+fn unwrap_cargo_run(words: Vec<String>) -> Vec<String> {
     if words.first().is_none_or(|first| first != "cargo") || words.get(1).is_none_or(|second| second != "run")
     {
         return words;

@@ -9,8 +9,8 @@ mod shell;
 
 use std::io;
 
-pub use command::{Command, PROGRAMS, check_commands, commands};
-pub use page::{Block, Link, Page, pages};
+pub use command::{Command, PROGRAMS, check_commands, documented_commands};
+pub use page::{CodeBlock, Link, Page, read_all_pages};
 
 /// An error from reading or checking the documentation.
 #[derive(Debug, thiserror::Error)]
@@ -24,14 +24,14 @@ pub enum Error {
         source: io::Error,
     },
     /// A code block uses shell syntax that the checker does not support.
-    #[error("{place}: {problem}")]
+    #[error("{location}: {problem}")]
     Block {
         /// The location of the code block, as `path:line`.
-        place: String,
+        location: String,
         /// A description of the unsupported syntax, and what to write instead.
         problem: &'static str,
     },
     /// Some documented commands do not parse. The message has one paragraph per command.
     #[error("{0}")]
-    Commands(String),
+    InvalidCommands(String),
 }

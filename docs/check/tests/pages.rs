@@ -4,7 +4,7 @@
 
 use std::path::Path;
 
-use sojourn_docs::{Block, PROGRAMS, Page, commands, pages};
+use sojourn_docs::{CodeBlock, PROGRAMS, Page, documented_commands, read_all_pages};
 
 /// Third-party tools that the documentation may use unchecked, because CI has no multi-machine cluster to run
 /// them against.
@@ -22,30 +22,30 @@ const SYSTEM_PROGRAMS: [&str; 10] = [
 ];
 
 /// The scripts in `deploy/` and `.ci/` that CI runs or checks.
-const SCRIPTS: [&str; 6] = ["build", "drill", "drill-alerts", "drill-growth", "run", "scale-in"];
+const CI_CHECKED_SCRIPTS: [&str; 6] = ["build", "drill", "drill-alerts", "drill-growth", "run", "scale-in"];
 
 /// TOML sections in the documentation that are not part of the node configuration.
-const OTHER_SECTIONS: [&str; 5] = ["dependencies", "fault", "grant", "limit", "quota"];
+const NON_CONFIG_SECTIONS: [&str; 5] = ["dependencies", "fault", "grant", "limit", "quota"];
 
-fn exists(path: &Path) -> bool {
+fn exists_in_repo(path: &Path) -> bool {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(path).exists()
 }
 
 #[test]
-fn every_link_leads_to_a_file_and_a_heading() {
+fn every_link_resolves_to_a_file_and_heading() {
     let mut checked = 0;
-    for page in pages().unwrap() {
-        let folder = Path::new(&page.path).parent().unwrap();
+    for page in read_all_pages().unwrap() {
+        let dir = Path::new(&page.path).parent().unwrap();
         for link in page.links() {
             if link.target.contains("://") {
                 continue;
             }
             let (file, anchor) = link.target.split_once('#').unwrap_or((&link.target, ""));
-            let path = if file.is_empty() { page.path.clone().into() } else { folder.join(file) };
-            assert!(exists(&path), "{}: there is no {file}", link.place);
+            let path = if file.is_empty() { page.path.clone().into() } else { dir.join(file) };
+            assert!(exists_in_repo(&path), "{}: there is no {file}", link.location);
             if !anchor.is_empty() {
                 let anchors = Page::read(&path.to_string_lossy()).unwrap().anchors();
-                assert!(anchors.contains(anchor), "{}: {file} has no heading #{anchor}", link.place);
+                assert!(anchors.contains(anchor), "{}: {file} has no heading #{anchor}", link.location);
             }
             checked += 1;
         }
@@ -57,17 +57,17 @@ fn every_link_leads_to_a_file_and_a_heading() {
 fn the_index_lists_every_page() {
     let links = Page::read("docs/README.md").unwrap().links();
     let targets: Vec<String> = links.into_iter().map(|link| format!("docs/{}", link.target)).collect();
-    for page in pages().unwrap() {
+    for page in read_all_pages().unwrap() {
         let is_listed = targets.contains(&page.path) || page.path == "docs/README.md";
         assert!(is_listed || !page.path.starts_with("docs/"), "docs/README.md does not list {}", page.path);
     }
 }
 
 #[test]
-fn something_checks_every_block() {
-    for page in pages().unwrap() {
-        for block in page.blocks() {
-            let place = &block.place;
+fn every_code_block_is_covered_by_a_check() {
+    for page in read_all_pages().unwrap() {
+        for block in page.code_blocks() {
+            let place = &block.location;
             match block.language.as_str() {
                 "sh" | "bash" | "shell" | "console" => {}
                 "rust" => {
@@ -80,7 +80,7 @@ fn something_checks_every_block() {
                 "toml" => check_toml(&block),
                 "js" | "python" => {
                     assert!(
-                        block.is_played,
+                        block.is_run_in_ci,
                         "{place}: write `played` behind the language, and the gate runs it"
                     );
                 }
@@ -96,48 +96,50 @@ fn something_checks_every_block() {
 }
 
 /// Asserts that every node configuration key in a TOML block appears in the configuration reference.
-fn check_toml(block: &Block) {
-    let known = Page::read("docs/reference/configuration.md").unwrap();
-    let table: toml::Table = block.text.parse().unwrap_or_else(|error| panic!("{}: {error}", block.place));
-    for (section, keys) in table.iter().filter(|(section, _)| !OTHER_SECTIONS.contains(&section.as_str())) {
-        check_section(&known, section, keys.as_table().unwrap(), &block.place);
+fn check_toml(block: &CodeBlock) {
+    let reference = Page::read("docs/reference/configuration.md").unwrap();
+    let table: toml::Table = block.text.parse().unwrap_or_else(|error| panic!("{}: {error}", block.location));
+    for (section, keys) in
+        table.iter().filter(|(section, _)| !NON_CONFIG_SECTIONS.contains(&section.as_str()))
+    {
+        check_config_section(&reference, section, keys.as_table().unwrap(), &block.location);
     }
 }
 
-fn check_section(known: &Page, section: &str, keys: &toml::Table, place: &str) {
-    let rows = known.table(section);
+fn check_config_section(reference: &Page, section: &str, keys: &toml::Table, location: &str) {
+    let rows = reference.table_rows(section);
     for (key, value) in keys {
         let tables = value.as_array().map_or(&[][..], Vec::as_slice).iter().filter_map(toml::Value::as_table);
         let repeated: Vec<&toml::Table> = tables.collect();
-        let is_there = !repeated.is_empty() || rows.iter().any(|row| row[0] == format!("`{key}`"));
-        assert!(is_there, "{place}: docs/reference/configuration.md has no {section}.{key}");
+        let is_documented = !repeated.is_empty() || rows.iter().any(|row| row[0] == format!("`{key}`"));
+        assert!(is_documented, "{location}: docs/reference/configuration.md has no {section}.{key}");
         repeated
             .into_iter()
-            .for_each(|table| check_section(known, &format!("{section}.{key}"), table, place));
+            .for_each(|table| check_config_section(reference, &format!("{section}.{key}"), table, location));
     }
 }
 
 #[test]
-fn something_checks_every_command() {
-    for command in commands().unwrap() {
+fn every_command_is_covered_by_a_check() {
+    for command in documented_commands().unwrap() {
         let program = command.words[0].as_str();
         if program == "cargo" {
-            check_cargo(&command.words, &command.place);
+            check_cargo_targets_exist(&command.words, &command.location);
             continue;
         }
-        let known = PROGRAMS.iter().chain(&SYSTEM_PROGRAMS).chain(&SCRIPTS);
-        let is_checked = command.is_played || known.copied().any(|known| known == program);
+        let known = PROGRAMS.iter().chain(&SYSTEM_PROGRAMS).chain(&CI_CHECKED_SCRIPTS);
+        let is_checked = command.is_run_in_ci || known.copied().any(|known| known == program);
         assert!(
             is_checked,
             "{}: nothing checks `{program}`; write ```sh played, and the gate runs it, or add it to SYSTEM_PROGRAMS",
-            command.place
+            command.location
         );
     }
 }
 
 /// Asserts that the packages, binaries, examples and tests named in a `cargo` command exist. CI does not run
 /// these commands as written.
-fn check_cargo(words: &[String], place: &str) {
+fn check_cargo_targets_exist(words: &[String], location: &str) {
     let manifests = [
         include_str!("../../../client/Cargo.toml"),
         include_str!("../../../client/cli/Cargo.toml"),
@@ -146,34 +148,40 @@ fn check_cargo(words: &[String], place: &str) {
     ];
     for pair in words.windows(2).filter(|pair| ["-p", "--bin", "--example"].contains(&pair[0].as_str())) {
         let named = format!("name = \"{}\"", pair[1]);
-        assert!(manifests.iter().any(|manifest| manifest.contains(&named)), "{place}: there is no {pair:?}");
+        assert!(
+            manifests.iter().any(|manifest| manifest.contains(&named)),
+            "{location}: there is no {pair:?}"
+        );
     }
     for pair in words.windows(2).filter(|pair| pair[0] == "--test") {
-        let is_there = |package| exists(&Path::new(package).join("tests").join(&pair[1]));
+        let has_test = |package| exists_in_repo(&Path::new(package).join("tests").join(&pair[1]));
         assert!(
-            ["client", "client/cli", "node", "sim-tests"].into_iter().any(is_there),
-            "{place}: there is no {pair:?}"
+            ["client", "client/cli", "node", "sim-tests"].into_iter().any(has_test),
+            "{location}: there is no {pair:?}"
         );
     }
 }
 
 /// Appends the contents of all Rust files under `dir` to `source_text`, recursively.
-fn sources(folder: &Path, all: &mut String) {
-    for entry in std::fs::read_dir(folder).unwrap() {
+fn collect_rust_sources(dir: &Path, source_text: &mut String) {
+    for entry in std::fs::read_dir(dir).unwrap() {
         let path = entry.unwrap().path();
         if path.is_dir() {
-            sources(&path, all);
+            collect_rust_sources(&path, source_text);
         } else if path.extension().is_some_and(|it| it == "rs") {
-            all.push_str(&std::fs::read_to_string(path).unwrap());
+            source_text.push_str(&std::fs::read_to_string(path).unwrap());
         }
     }
 }
 
 #[test]
-fn every_test_that_the_review_names_is_there() {
-    let mut all = String::new();
+fn tests_cited_in_security_controls_exist() {
+    let mut source_text = String::new();
     for folder in ["node", "client"] {
-        sources(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(folder), &mut all);
+        collect_rust_sources(
+            &Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(folder),
+            &mut source_text,
+        );
     }
     let page = Page::read("docs/security/controls.md").unwrap();
     let headings = [
@@ -184,10 +192,14 @@ fn every_test_that_the_review_names_is_there() {
         "Denial of service",
         "Vulnerabilities in other products",
     ];
-    let rows: Vec<_> = headings.into_iter().flat_map(|heading| page.table(heading)).collect();
+    let rows: Vec<_> = headings.into_iter().flat_map(|heading| page.table_rows(heading)).collect();
     let tests = rows.iter().flat_map(|row| row[2].split_whitespace()).filter(|test| *test != "–");
     for test in tests.map(|test| test.trim_matches('`')) {
-        assert!(all.contains(&format!("fn {test}(")), "{}: the test {test} does not exist", page.path);
+        assert!(
+            source_text.contains(&format!("fn {test}(")),
+            "{}: the test {test} does not exist",
+            page.path
+        );
     }
     assert!(rows.len() > 20);
 }

@@ -48,6 +48,7 @@ pub enum ConfigError {
 }
 
 impl ConfigError {
+    /// Adds the path of the configuration file to the error.
     pub fn in_file(self, path: &str) -> Self {
         Self::InFile { path: path.to_owned(), detail: self.to_string() }
     }
@@ -56,13 +57,13 @@ impl ConfigError {
     pub fn check_range<T: PartialOrd + std::fmt::Display>(
         field: &str,
         actual: T,
-        least: T,
-        most: T,
+        min: T,
+        max: T,
     ) -> Result<(), Self> {
-        if actual >= least && actual <= most {
+        if actual >= min && actual <= max {
             return Ok(());
         }
-        let allowed = format!("{least} to {most}");
+        let allowed = format!("{min} to {max}");
         Err(Self::OutOfRange { field: field.to_owned(), actual: actual.to_string(), allowed })
     }
 }

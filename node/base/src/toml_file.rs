@@ -16,18 +16,19 @@ struct Setting {
     section: String,
     key: String,
     span: Range<usize>,
-    string: Option<String>,
+    string_value: Option<String>,
 }
 
+/// Parses TOML text, with errors that name the setting at fault.
 pub fn parse<T: DeserializeOwned>(text: &str) -> Result<T, ConfigError> {
     let text = replace_quantities(text)?;
     // Parse the rewritten text again, because the replacements shift the byte offsets that errors refer to.
-    let settings = settings(&text)?;
+    let settings = parse_settings(&text)?;
     toml::from_str(&text).map_err(|error: toml::de::Error| {
-        let at = position(&error);
-        match settings.iter().find(|setting| setting.span.contains(&at)) {
-            Some(setting) => setting.error(&text, error.message()),
-            None => malformed(&text, at, error.message()),
+        let offset = error_offset(&error);
+        match settings.iter().find(|setting| setting.span.contains(&offset)) {
+            Some(setting) => setting.to_config_error(&text, error.message()),
+            None => malformed_at(&text, offset, error.message()),
         }
     })
 }
@@ -35,21 +36,24 @@ pub fn parse<T: DeserializeOwned>(text: &str) -> Result<T, ConfigError> {
 /// Replaces values such as `"30m"` and `"2GiB"` with numbers. Line numbers stay the same.
 fn replace_quantities(text: &str) -> Result<String, ConfigError> {
     let mut replaced = String::with_capacity(text.len());
-    let mut copied = 0;
-    for setting in settings(text)? {
-        let Some(number) = setting.quantity().map_err(|problem| setting.error(text, &problem))? else {
+    let mut copied_up_to = 0;
+    for setting in parse_settings(text)? {
+        let Some(number) =
+            setting.parse_quantity().map_err(|problem| setting.to_config_error(text, &problem))?
+        else {
             continue;
         };
-        replaced += &text[copied..setting.span.start];
+        replaced += &text[copied_up_to..setting.span.start];
         replaced += &number.to_string();
-        copied = setting.span.end;
+        copied_up_to = setting.span.end;
     }
-    Ok(replaced + &text[copied..])
+    Ok(replaced + &text[copied_up_to..])
 }
 
 /// Returns the settings of all sections, ordered by their position in `text`.
-fn settings(text: &str) -> Result<Vec<Setting>, ConfigError> {
-    let file = DeTable::parse(text).map_err(|error| malformed(text, position(&error), error.message()))?;
+fn parse_settings(text: &str) -> Result<Vec<Setting>, ConfigError> {
+    let file =
+        DeTable::parse(text).map_err(|error| malformed_at(text, error_offset(&error), error.message()))?;
     let mut settings = Vec::new();
     for (section, value) in file.get_ref() {
         let tables: Vec<&DeTable<'_>> = match value.get_ref() {
@@ -60,7 +64,7 @@ fn settings(text: &str) -> Result<Vec<Setting>, ConfigError> {
             section: section.get_ref().to_string(),
             key: key.get_ref().to_string(),
             span: value.span(),
-            string: value.get_ref().as_str().map(str::to_owned),
+            string_value: value.get_ref().as_str().map(str::to_owned),
         }));
     }
     settings.sort_by_key(|setting| setting.span.start);
@@ -70,8 +74,8 @@ fn settings(text: &str) -> Result<Vec<Setting>, ConfigError> {
 impl Setting {
     /// Converts a string value such as `"30m"` to the unit in the key's name (`ms` or `bytes`). Returns
     /// `None` if the value is not a string or the key has no unit.
-    fn quantity(&self) -> Result<Option<u64>, String> {
-        let Some(text) = &self.string else { return Ok(None) };
+    fn parse_quantity(&self) -> Result<Option<u64>, String> {
+        let Some(text) = &self.string_value else { return Ok(None) };
         let has_unit = |unit| self.key.split('_').any(|word| word == unit);
         if has_unit("bytes") {
             return parse_bytes(text).map(Some);
@@ -87,18 +91,18 @@ impl Setting {
         Ok(Some(milliseconds.round() as u64))
     }
 
-    fn error(&self, text: &str, problem: &str) -> ConfigError {
-        malformed(text, self.span.start, &format!("{}.{}: {problem}", self.section, self.key))
+    fn to_config_error(&self, text: &str, problem: &str) -> ConfigError {
+        malformed_at(text, self.span.start, &format!("{}.{}: {problem}", self.section, self.key))
     }
 }
 
-fn position(error: &toml::de::Error) -> usize {
+fn error_offset(error: &toml::de::Error) -> usize {
     error.span().map_or(0, |span| span.start)
 }
 
 /// Builds a one-line error for the byte `offset` in `text`. It omits the parser's source excerpt, which could
 /// contain a secret.
-fn malformed(text: &str, at: usize, detail: &str) -> ConfigError {
-    let line = text.get(..at).map_or(1, |before| 1 + before.matches('\n').count());
+fn malformed_at(text: &str, offset: usize, detail: &str) -> ConfigError {
+    let line = text.get(..offset).map_or(1, |before| 1 + before.matches('\n').count());
     ConfigError::Malformed { line, detail: detail.replace('\n', " ") }
 }

@@ -78,10 +78,12 @@ impl Config {
     /// Fails if the file is unreadable or invalid. The error names the file, and for an invalid setting also
     /// its value and the allowed values.
     pub fn read(path: &Path) -> Result<Self, ConfigError> {
-        let shown = path.display().to_string();
-        let text = sojourn_files::text::read(path)
-            .map_err(|error| ConfigError::Unreadable { path: shown.clone(), detail: error.to_string() })?;
-        let config = Self::parse(&text).map_err(|error| error.in_file(&shown))?;
+        let display_path = path.display().to_string();
+        let text = sojourn_files::text::read(path).map_err(|error| ConfigError::Unreadable {
+            path: display_path.clone(),
+            detail: error.to_string(),
+        })?;
+        let config = Self::parse(&text).map_err(|error| error.in_file(&display_path))?;
         Ok(config)
     }
 
@@ -93,7 +95,7 @@ impl Config {
     pub fn parse(text: &str) -> Result<Self, ConfigError> {
         let mut config: Self = sojourn_base::toml_file::parse(text)?;
         config.expand_home(std::env::home_dir().as_deref())?;
-        config.node.fill_in(|name| std::env::var(name).ok())?;
+        config.node.expand_variables(|name| std::env::var(name).ok())?;
         config.validate()?;
         Ok(config)
     }
@@ -105,11 +107,11 @@ impl Config {
     pub fn validate(&self) -> Result<(), ConfigError> {
         self.node.validate()?;
         self.transport.validate()?;
-        section("session", self.session.validate())?;
-        section("engine", self.engine.validate())?;
-        section("store", self.store.validate())?;
-        section("replication", self.replication.validate())?;
-        section("membership", self.membership.validate())?;
+        in_section("session", self.session.validate())?;
+        in_section("engine", self.engine.validate())?;
+        in_section("store", self.store.validate())?;
+        in_section("replication", self.replication.validate())?;
+        in_section("membership", self.membership.validate())?;
         self.api.validate()?;
         ConfigError::check_range("audit.file_bytes_max", self.audit.file_bytes_max, 1 << 20, 1 << 40)?;
         ConfigError::check_range("audit.files_max", self.audit.files_max, 1, AUDIT_FILES_MAX)?;
@@ -146,7 +148,10 @@ impl Config {
     }
 }
 
-fn section<E: std::fmt::Display>(section: &'static str, outcome: Result<(), E>) -> Result<(), ConfigError> {
+fn in_section<E: std::fmt::Display>(
+    section: &'static str,
+    outcome: Result<(), E>,
+) -> Result<(), ConfigError> {
     outcome.map_err(|error| ConfigError::Section { section, detail: error.to_string() })
 }
 

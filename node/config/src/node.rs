@@ -38,7 +38,7 @@ pub struct NodeConfig {
     /// The data directory. It must not be shared with another node.
     pub data_dir: PathBuf,
     /// The node's share of partitions relative to the other nodes in its region, from 1 to 1,000. Default: 1.
-    #[serde(default = "one")]
+    #[serde(default = "default_weight")]
     pub weight: u32,
     /// The name of the node that bootstraps the cluster. Set the same value on all nodes.
     ///
@@ -53,7 +53,7 @@ pub struct NodeConfig {
     /// How long a `bootstrap` node with an empty disk waits to hear from an existing cluster before it
     /// creates one, in milliseconds. This applies if there are no seeds or they do not respond. Use 0 only if
     /// no other node can exist. Default: 2,000.
-    #[serde(default = "bootstrap_wait_ms")]
+    #[serde(default = "default_bootstrap_wait_ms")]
     pub bootstrap_wait_ms: u64,
     /// The `host:port` addresses of the nodes to contact when joining the cluster.
     #[serde(default)]
@@ -97,7 +97,8 @@ impl KeyFiles {
             true => Ok(None),
             false => ClusterKey::read(file).map(|key| Some(key.at_rest_key())),
         };
-        let (current, previous) = (read(&self.disk_key_file)?, read(&self.previous_disk_key_file)?);
+        let current = read(&self.disk_key_file)?;
+        let previous = read(&self.previous_disk_key_file)?;
         Ok(current.map(|current| DiskKeys { current, previous }))
     }
 
@@ -106,22 +107,22 @@ impl KeyFiles {
     /// # Errors
     /// Fails if a file is unreadable or does not contain a valid key.
     pub fn id_keys(&self) -> Result<IdKeys, KeyError> {
-        let cluster = ClusterKey::read(&self.cluster_key_file)?;
-        let fingerprint = cluster.fingerprint();
-        let is_own = !self.id_key_file.as_os_str().is_empty();
-        let current = if is_own { ClusterKey::read(&self.id_key_file)? } else { cluster };
+        let cluster_key = ClusterKey::read(&self.cluster_key_file)?;
+        let fingerprint = cluster_key.fingerprint();
+        let has_id_key = !self.id_key_file.as_os_str().is_empty();
+        let current = if has_id_key { ClusterKey::read(&self.id_key_file)? } else { cluster_key };
         let others = self.other_id_key_files.iter().map(|file| ClusterKey::read(file));
         Ok(IdKeys::new(current, others.collect::<Result<_, _>>()?, fingerprint))
     }
 }
 
-fn one() -> u32 {
+fn default_weight() -> u32 {
     1
 }
 
 /// Returns the default for `bootstrap_wait_ms`. It is twice the interval at which members retry contacting a
 /// bootstrap node that they have lost.
-fn bootstrap_wait_ms() -> u64 {
+fn default_bootstrap_wait_ms() -> u64 {
     2_000
 }
 
@@ -141,14 +142,14 @@ impl NodeConfig {
     /// Returns whether the advertised address is a wildcard such as `0.0.0.0`, which other machines cannot
     /// connect to.
     #[must_use]
-    pub fn advertises_any_address(&self) -> bool {
+    pub fn advertises_wildcard_address(&self) -> bool {
         let host = split_address(self.advertised()).map(|(host, _)| host.parse::<IpAddr>());
         matches!(host, Some(Ok(host)) if host.is_unspecified())
     }
 
     /// Returns whether this node bootstraps the cluster when its disk is empty.
     #[must_use]
-    pub fn founds(&self) -> bool {
+    pub fn is_bootstrap_node(&self) -> bool {
         self.bootstrap || self.founder.as_ref() == Some(&self.name)
     }
 
@@ -163,18 +164,22 @@ impl NodeConfig {
 
     /// Expands environment variables in `name`, `region` and `zone`, and then the `{name}` and `{region}`
     /// placeholders in `advertise`. This lets all nodes share one configuration file.
-    pub(super) fn fill_in(&mut self, variable: impl Fn(&str) -> Option<String>) -> Result<(), ConfigError> {
+    pub(super) fn expand_variables(
+        &mut self,
+        get_env: impl Fn(&str) -> Option<String>,
+    ) -> Result<(), ConfigError> {
         for (field, value) in
             [("node.name", &mut self.name), ("node.region", &mut self.region), ("node.zone", &mut self.zone)]
         {
             // This is unambiguous, because a valid name cannot start with `$`.
-            let Some(named) = value.strip_prefix('$') else { continue };
-            *value =
-                variable(named).filter(|set| !set.is_empty()).ok_or_else(|| ConfigError::OutOfRange {
+            let Some(variable_name) = value.strip_prefix('$') else { continue };
+            *value = get_env(variable_name).filter(|set| !set.is_empty()).ok_or_else(|| {
+                ConfigError::OutOfRange {
                     field: field.to_owned(),
                     actual: format!("{value:?}"),
                     allowed: "the name of an environment variable that is set and not empty".to_owned(),
-                })?;
+                }
+            })?;
         }
         if let Some(advertise) = &mut self.advertise {
             *advertise = advertise.replace("{name}", &self.name).replace("{region}", &self.region);
@@ -200,33 +205,33 @@ impl NodeConfig {
             zone: String::new(),
             founder: None,
             bootstrap: false,
-            bootstrap_wait_ms: bootstrap_wait_ms(),
+            bootstrap_wait_ms: default_bootstrap_wait_ms(),
             seeds: vec!["127.0.0.1:7002".into()],
             routes: PeerRoutes::new(),
         }
     }
 
     pub(super) fn validate(&self) -> Result<(), ConfigError> {
-        name("node.cluster_id", &self.cluster_id)?;
-        name("node.name", &self.name)?;
-        name("node.region", &self.region)?;
+        validate_name("node.cluster_id", &self.cluster_id)?;
+        validate_name("node.name", &self.name)?;
+        validate_name("node.region", &self.region)?;
         if !self.zone.is_empty() {
-            name("node.zone", &self.zone)?;
+            validate_name("node.zone", &self.zone)?;
         }
-        address("node.listen", &self.listen)?;
-        reachable("node.advertise", self.advertised())?;
+        validate_address("node.listen", &self.listen)?;
+        validate_dial_address("node.advertise", self.advertised())?;
         ConfigError::check_range("node.weight", self.weight, 1, 1_000)?;
-        self.seeds.iter().try_for_each(|seed| reachable("node.seeds", seed))?;
+        self.seeds.iter().try_for_each(|seed| validate_dial_address("node.seeds", seed))?;
         let routes = self.routes.values().flat_map(|nodes| nodes.values());
-        routes.into_iter().try_for_each(|route| reachable("node.routes", route))?;
+        routes.into_iter().try_for_each(|route| validate_dial_address("node.routes", route))?;
         ConfigError::check_range("node.bootstrap_wait_ms", self.bootstrap_wait_ms, 0, 600_000)?;
         if let Some(founder) = &self.founder {
-            name("node.founder", founder)?;
+            validate_name("node.founder", founder)?;
             let contradicts = self.bootstrap && *founder != self.name;
             let allowed = "this node's name or no value, because node.bootstrap is true";
-            out_of_range(!contradicts, "node.founder", founder, allowed)?;
+            ensure_valid(!contradicts, "node.founder", founder, allowed)?;
         }
-        if !self.founds() && self.seeds.is_empty() {
+        if !self.is_bootstrap_node() && self.seeds.is_empty() {
             return Err(ConfigError::OutOfRange {
                 field: "node.seeds".into(),
                 actual: "empty".into(),
@@ -237,25 +242,41 @@ impl NodeConfig {
     }
 }
 
-fn name(field: &str, value: &str) -> Result<(), ConfigError> {
-    out_of_range(valid_name(value), field, value, "1 to 64 characters from [a-z0-9_.-]")
+fn validate_name(field: &str, value: &str) -> Result<(), ConfigError> {
+    ensure_valid(valid_name(value), field, value, "1 to 64 characters from [a-z0-9_.-]")
 }
 
-fn address(field: &str, value: &str) -> Result<(), ConfigError> {
-    check_address(value).or_else(|allowed| out_of_range(false, field, value, &allowed))
+fn validate_address(field: &str, value: &str) -> Result<(), ConfigError> {
+    check_address(value).or_else(|allowed| ensure_valid(false, field, value, &allowed))
 }
 
 /// Validates an address that others connect to, which therefore must have a nonzero port.
-pub(super) fn reachable(field: &str, value: &str) -> Result<(), ConfigError> {
-    address(field, value)?;
+pub(super) fn validate_dial_address(field: &str, value: &str) -> Result<(), ConfigError> {
+    validate_address(field, value)?;
     let has_port = split_address(value).is_some_and(|(_, port)| port > 0);
-    out_of_range(has_port, field, value, "host:port with a port from 1 to 65535")
+    ensure_valid(has_port, field, value, "host:port with a port from 1 to 65535")
 }
 
-fn out_of_range(valid: bool, field: &str, value: &str, allowed: &str) -> Result<(), ConfigError> {
+fn ensure_valid(valid: bool, field: &str, value: &str, allowed: &str) -> Result<(), ConfigError> {
     if valid {
         return Ok(());
     }
-    let (field, actual, allowed) = (field.to_owned(), format!("{value:?}"), allowed.to_owned());
+    let field = field.to_owned();
+    let actual = format!("{value:?}");
+    let allowed = allowed.to_owned();
     Err(ConfigError::OutOfRange { field, actual, allowed })
+}
+
+impl NodeConfig {
+    #[deprecated(note = "renamed to `advertises_wildcard_address`")]
+    #[doc(hidden)]
+    pub fn advertises_any_address(&self) -> bool {
+        self.advertises_wildcard_address()
+    }
+
+    #[deprecated(note = "renamed to `is_bootstrap_node`")]
+    #[doc(hidden)]
+    pub fn founds(&self) -> bool {
+        self.is_bootstrap_node()
+    }
 }

@@ -10,24 +10,25 @@ use super::{Config, ConfigError};
 impl Config {
     /// Returns the Redis password files by user name. The file in `redis.password_file` is stored under the
     /// empty name.
-    pub fn redis_passwords(&self) -> BTreeMap<String, PasswordFile> {
-        let mut files = by_user("redis.users", &self.redis.users);
-        files.extend(unnamed("redis.password_file", &self.redis.password_file));
+    pub fn redis_password_files(&self) -> BTreeMap<String, PasswordFile> {
+        let mut files = password_files_by_user("redis.users", &self.redis.users);
+        files.extend(unnamed_password_file("redis.password_file", &self.redis.password_file));
         files
     }
 
-    pub fn token_client_passwords(&self) -> BTreeMap<String, PasswordFile> {
-        by_user("api.token_clients", &self.api.token_clients)
+    /// Returns the password file of each token client, by client name.
+    pub fn token_client_password_files(&self) -> BTreeMap<String, PasswordFile> {
+        password_files_by_user("api.token_clients", &self.api.token_clients)
     }
 
     /// Returns the console's password file under the empty user name, or an empty map if none is configured.
-    pub fn console_passwords(&self) -> BTreeMap<String, PasswordFile> {
-        unnamed("api.console_password_file", &self.api.console_password_file)
+    pub fn console_password_files(&self) -> BTreeMap<String, PasswordFile> {
+        unnamed_password_file("api.console_password_file", &self.api.console_password_file)
     }
 
     /// Expands a leading `~` in every configured path to the `home` directory.
     pub(super) fn expand_home(&mut self, home: Option<&Path>) -> Result<(), ConfigError> {
-        for (field, path) in self.paths() {
+        for (field, path) in self.paths_mut() {
             // Leave an existing path unchanged: earlier releases created a directory that is literally named
             // `~`, and its data must remain usable.
             if !path.as_os_str().as_encoded_bytes().starts_with(b"~") || path.exists() {
@@ -44,7 +45,7 @@ impl Config {
         Ok(())
     }
 
-    fn paths(&mut self) -> Vec<(&'static str, &mut PathBuf)> {
+    fn paths_mut(&mut self) -> Vec<(&'static str, &mut PathBuf)> {
         let mut paths = vec![
             ("node.data_dir", &mut self.node.data_dir),
             ("tls.cert_file", &mut self.tls.cert_file),
@@ -68,13 +69,16 @@ impl Config {
     }
 }
 
-fn by_user(setting: &str, paths: &BTreeMap<String, PathBuf>) -> BTreeMap<String, PasswordFile> {
+fn password_files_by_user(
+    setting: &str,
+    paths: &BTreeMap<String, PathBuf>,
+) -> BTreeMap<String, PasswordFile> {
     let file =
         |user, path: &PathBuf| PasswordFile { path: path.clone(), setting: format!("{setting}.{user}") };
     paths.iter().map(|(user, path)| (user.clone(), file(user, path))).collect()
 }
 
-fn unnamed(setting: &str, path: &Path) -> BTreeMap<String, PasswordFile> {
+fn unnamed_password_file(setting: &str, path: &Path) -> BTreeMap<String, PasswordFile> {
     let file = PasswordFile { path: path.to_owned(), setting: setting.to_owned() };
     (!path.as_os_str().is_empty()).then(|| (String::new(), file)).into_iter().collect()
 }

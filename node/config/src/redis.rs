@@ -87,6 +87,7 @@ impl Default for RedisConfig {
 }
 
 impl RedisConfig {
+    /// Returns whether Redis clients must authenticate.
     pub fn has_password(&self) -> bool {
         !self.password_file.as_os_str().is_empty() || !self.users.is_empty()
     }
@@ -95,32 +96,40 @@ impl RedisConfig {
         let is_name = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || "_.-".contains(c);
         // Namespace names can have 64 characters. Leave room for the database number suffix.
         if !(1..=60).contains(&self.namespace.len()) || !self.namespace.chars().all(is_name) {
-            return Err(invalid("redis.namespace", &self.namespace, "1 to 60 characters from [a-z0-9_.-]"));
+            return Err(invalid_setting_error(
+                "redis.namespace",
+                &self.namespace,
+                "1 to 60 characters from [a-z0-9_.-]",
+            ));
         }
         if !self.advertise.is_empty() {
-            super::node::reachable("redis.advertise", &self.advertise)?;
+            super::node::validate_dial_address("redis.advertise", &self.advertise)?;
         }
         let master_name = &self.sentinel_master_name;
         if !(1..=128).contains(&master_name.len()) || !master_name.chars().all(|c| c.is_ascii_graphic()) {
             let allowed = "1 to 128 printable ASCII characters without spaces";
-            return Err(invalid("redis.sentinel_master_name", master_name, allowed));
+            return Err(invalid_setting_error("redis.sentinel_master_name", master_name, allowed));
         }
         ConfigError::check_range("redis.connections_max", self.connections_max, 1, 1 << 20)?;
         if let Some(user) = self.users.keys().find(|user| !valid_name(user)) {
-            return Err(invalid("redis.users", user, "names of 1 to 64 characters from [a-z0-9_.-]"));
+            return Err(invalid_setting_error(
+                "redis.users",
+                user,
+                "names of 1 to 64 characters from [a-z0-9_.-]",
+            ));
         }
-        let is_here = self.listen.is_empty() || is_loopback(&self.listen);
-        let is_safe = is_here || self.tls && self.has_password();
+        let is_local_only = self.listen.is_empty() || is_loopback(&self.listen);
+        let is_safe = is_local_only || self.tls && self.has_password();
         if !is_safe {
             let allowed = "a loopback address such as 127.0.0.1:6379, unless redis.tls is true and either \
                 redis.password_file or redis.users is set";
-            return Err(invalid("redis.listen", &self.listen, allowed));
+            return Err(invalid_setting_error("redis.listen", &self.listen, allowed));
         }
         Ok(())
     }
 }
 
-fn invalid(field: &str, actual: &str, allowed: &str) -> ConfigError {
+fn invalid_setting_error(field: &str, actual: &str, allowed: &str) -> ConfigError {
     ConfigError::OutOfRange {
         field: field.to_owned(),
         actual: format!("{actual:?}"),

@@ -2,7 +2,7 @@ use std::collections::BTreeMap;
 
 use super::*;
 
-const SMALL: &str = r#"
+const MINIMAL_CONFIG: &str = r#"
 [node]
 cluster_id = "dev"
 name = "eu-1"
@@ -21,8 +21,8 @@ cluster_key_file = "cluster.key"
 "#;
 
 #[test]
-fn a_small_file_gets_the_defaults() {
-    let config = Config::parse(SMALL).unwrap();
+fn minimal_config_uses_defaults() {
+    let config = Config::parse(MINIMAL_CONFIG).unwrap();
     assert_eq!(config.node.advertised(), "127.0.0.1:7001");
     assert_eq!(config.node.weight, 1);
     assert_eq!(config.node.routes["us"]["us-1"], "127.0.0.1:8101");
@@ -30,7 +30,7 @@ fn a_small_file_gets_the_defaults() {
 }
 
 #[test]
-fn the_printed_default_is_a_valid_file() {
+fn default_config_round_trips() {
     let text = Config::default_text();
     let config = Config::parse(&text).unwrap();
     assert_eq!(toml::to_string(&config).unwrap(), text);
@@ -38,103 +38,108 @@ fn the_printed_default_is_a_valid_file() {
 }
 
 #[test]
-fn the_documentation_has_every_key_with_its_default() {
+fn docs_list_every_key_with_its_default() {
     let page = sojourn_docs::Page::read("docs/reference/configuration.md").unwrap();
     let printed: toml::Table = Config::default_text().parse().unwrap();
     for (section, keys) in &printed {
         let keys = keys.as_table().unwrap().iter();
         let printed: BTreeMap<_, _> =
             keys.map(|(key, value)| (format!("`{key}`"), format!("`{value}`"))).collect();
-        let shown = page.table(section).into_iter().map(|row| (row[0].clone(), row[1].clone()));
+        let documented = page.table_rows(section).into_iter().map(|row| (row[0].clone(), row[1].clone()));
         // These two keys are documented but not printed, because they are unset by default.
-        let shown = shown.filter(|(key, _)| !["`founder`", "`crl_file`"].contains(&key.as_str()));
-        assert_eq!(shown.collect::<BTreeMap<_, _>>(), printed, "docs/reference/configuration.md, {section}");
+        let documented = documented.filter(|(key, _)| !["`founder`", "`crl_file`"].contains(&key.as_str()));
+        assert_eq!(
+            documented.collect::<BTreeMap<_, _>>(),
+            printed,
+            "docs/reference/configuration.md, {section}"
+        );
     }
 }
 
 #[track_caller]
-fn refused(from: &str, to: &str) -> String {
-    assert!(SMALL.contains(from));
-    Config::parse(&SMALL.replace(from, to)).unwrap_err().to_string()
+fn error_after_replacing(from: &str, to: &str) -> String {
+    assert!(MINIMAL_CONFIG.contains(from));
+    Config::parse(&MINIMAL_CONFIG.replace(from, to)).unwrap_err().to_string()
 }
 
 #[test]
-fn errors_name_the_field_and_what_is_allowed() {
-    let error = refused("name = \"eu-1\"", "name = \"EU 1\"");
+fn errors_name_field_and_allowed_values() {
+    let error = error_after_replacing("name = \"eu-1\"", "name = \"EU 1\"");
     assert_eq!(error, "node.name is \"EU 1\"; allowed: 1 to 64 characters from [a-z0-9_.-]");
-    let error = refused("listen = \"127.0.0.1:7001\"", "listen = \"nowhere\"");
+    let error = error_after_replacing("listen = \"127.0.0.1:7001\"", "listen = \"nowhere\"");
     assert_eq!(error, "node.listen is \"nowhere\"; allowed: host:port");
-    let error = refused("listen = \"127.0.0.1:7001\"", "listen = \"127.0.0.1:0\"");
+    let error = error_after_replacing("listen = \"127.0.0.1:7001\"", "listen = \"127.0.0.1:0\"");
     assert_eq!(error, "node.advertise is \"127.0.0.1:0\"; allowed: host:port with a port from 1 to 65535");
-    let error = refused("bootstrap = true", "weight = 0\nbootstrap = true");
+    let error = error_after_replacing("bootstrap = true", "weight = 0\nbootstrap = true");
     assert_eq!(error, "node.weight is 0; allowed: 1 to 1000");
-    let error = refused("bootstrap = true", "");
+    let error = error_after_replacing("bootstrap = true", "");
     assert!(error.starts_with("node.seeds is empty"), "{error}");
-    let error = refused("127.0.0.1:8101", "nowhere");
+    let error = error_after_replacing("127.0.0.1:8101", "nowhere");
     assert!(error.starts_with("node.routes is"), "{error}");
-    let error = refused("[keys]", "[transport]\nconnections_max = 0\n[keys]");
+    let error = error_after_replacing("[keys]", "[transport]\nconnections_max = 0\n[keys]");
     assert!(error.starts_with("transport.connections_max is 0"), "{error}");
 }
 
 #[test]
-fn an_ipv6_address_without_brackets_is_refused_wherever_it_stands() {
-    let right = "host:port, with an IPv6 address in brackets, as in \"[::1]:21409\"";
-    let wrong = "\"::1:21409\"";
+fn rejects_unbracketed_ipv6_in_every_address_setting() {
+    let allowed = "host:port, with an IPv6 address in brackets, as in \"[::1]:21409\"";
+    let unbracketed = "\"::1:21409\"";
     for (field, from, to) in [
-        ("node.listen", "listen = \"127.0.0.1:7001\"", format!("listen = {wrong}")),
-        ("node.advertise", "bootstrap = true", format!("bootstrap = true\nadvertise = {wrong}")),
-        ("node.seeds", "bootstrap = true", format!("seeds = [{wrong}]")),
-        ("node.routes", "\"127.0.0.1:8101\"", wrong.to_owned()),
+        ("node.listen", "listen = \"127.0.0.1:7001\"", format!("listen = {unbracketed}")),
+        ("node.advertise", "bootstrap = true", format!("bootstrap = true\nadvertise = {unbracketed}")),
+        ("node.seeds", "bootstrap = true", format!("seeds = [{unbracketed}]")),
+        ("node.routes", "\"127.0.0.1:8101\"", unbracketed.to_owned()),
     ] {
-        assert_eq!(refused(from, &to), format!("{field} is {wrong}; allowed: {right}"));
-        Config::parse(&SMALL.replace(from, &to.replace(wrong, "\"[::1]:21409\""))).unwrap();
+        assert_eq!(error_after_replacing(from, &to), format!("{field} is {unbracketed}; allowed: {allowed}"));
+        Config::parse(&MINIMAL_CONFIG.replace(from, &to.replace(unbracketed, "\"[::1]:21409\""))).unwrap();
     }
 }
 
 #[test]
-fn an_address_that_only_this_machine_understands_is_known_as_such() {
+fn detects_wildcard_advertised_address() {
     let advertises_any = |address: &str| {
-        let config = Config::parse(&SMALL.replace("127.0.0.1:7001", address)).unwrap();
-        config.node.advertises_any_address()
+        let config = Config::parse(&MINIMAL_CONFIG.replace("127.0.0.1:7001", address)).unwrap();
+        config.node.advertises_wildcard_address()
     };
     assert!(advertises_any("0.0.0.0:7001") && advertises_any("[::]:7001"));
     assert!(!advertises_any("127.0.0.1:7001") && !advertises_any("eu-1.example:7001"));
 }
 
 #[test]
-fn all_nodes_may_have_one_file_but_for_name_and_region() {
-    let shared = SMALL.replace(
+fn nodes_can_share_config_except_name_and_region() {
+    let shared = MINIMAL_CONFIG.replace(
         "bootstrap = true",
         "advertise = \"{name}.{region}.example:7001\"\nfounder = \"eu-1\"\nseeds = [\"eu-1.eu.example:7001\", \"us-1.us.example:7001\"]",
     );
     let founder = Config::parse(&shared).unwrap().node;
     assert_eq!(founder.advertised(), "eu-1.eu.example:7001");
-    assert!(founder.founds());
+    assert!(founder.is_bootstrap_node());
     assert_eq!(founder.bootstrap_wait(), None, "it never founds a cluster without the others' word");
     let other =
         shared.replace("name = \"eu-1\"", "name = \"us-1\"").replace("region = \"eu\"", "region = \"us\"");
     let other = Config::parse(&other).unwrap().node;
-    assert_eq!((other.advertised(), other.founds()), ("us-1.us.example:7001", false));
+    assert_eq!((other.advertised(), other.is_bootstrap_node()), ("us-1.us.example:7001", false));
 }
 
 #[test]
-fn all_pods_may_have_one_file_and_be_named_by_their_environment() {
-    let text = SMALL
+fn reads_name_and_region_from_environment() {
+    let text = MINIMAL_CONFIG
         .replace("name = \"eu-1\"", "name = \"$POD_NAME\"\nadvertise = \"{name}.{region}.example:7001\"");
     let text = text.replace("region = \"eu\"", "region = \"$REGION\"");
-    let named = |set: &[(&str, &str)]| {
+    let node_with_env = |variables: &[(&str, &str)]| {
         let mut config: Config = toml::from_str(&text).unwrap();
-        let variable =
-            |name: &str| set.iter().find(|(known, _)| *known == name).map(|(_, value)| (*value).to_owned());
-        config.node.fill_in(variable).map(|()| config.node)
+        let variable = |name: &str| {
+            variables.iter().find(|(known, _)| *known == name).map(|(_, value)| (*value).to_owned())
+        };
+        config.node.expand_variables(variable).map(|()| config.node)
     };
-    let node = named(&[("POD_NAME", "eu-3"), ("REGION", "eu")]).unwrap();
+    let node = node_with_env(&[("POD_NAME", "eu-3"), ("REGION", "eu")]).unwrap();
     assert_eq!(
         (node.name.as_str(), node.region.as_str(), node.advertised()),
         ("eu-3", "eu", "eu-3.eu.example:7001")
     );
-    for set in [&[("POD_NAME", "eu-3")][..], &[("POD_NAME", "eu-3"), ("REGION", "")]] {
-        let error = named(set).unwrap_err().to_string();
+    for variables in [&[("POD_NAME", "eu-3")][..], &[("POD_NAME", "eu-3"), ("REGION", "")]] {
+        let error = node_with_env(variables).unwrap_err().to_string();
         assert_eq!(
             error,
             "node.region is \"$REGION\"; allowed: the name of an environment variable that is set and not empty"
@@ -143,30 +148,30 @@ fn all_pods_may_have_one_file_and_be_named_by_their_environment() {
 }
 
 #[test]
-fn files_of_today_found_a_cluster_though_nobody_answers() {
-    let node = Config::parse(SMALL).unwrap().node;
-    assert!(node.founds());
+fn bootstrap_flag_has_finite_wait_and_conflicts_with_other_founder() {
+    let node = Config::parse(MINIMAL_CONFIG).unwrap().node;
+    assert!(node.is_bootstrap_node());
     assert_eq!(node.bootstrap_wait(), Some(std::time::Duration::from_secs(2)));
-    let error = refused("bootstrap = true", "bootstrap = true\nfounder = \"us-1\"");
+    let error = error_after_replacing("bootstrap = true", "bootstrap = true\nfounder = \"us-1\"");
     assert!(error.starts_with("node.founder is \"us-1\""), "{error}");
 }
 
 #[test]
-fn unknown_and_missing_fields_are_refused() {
-    let error = refused("bootstrap = true", "bootstrap = true\nwieght = 2");
+fn rejects_unknown_fields() {
+    let error = error_after_replacing("bootstrap = true", "bootstrap = true\nwieght = 2");
     assert!(error.starts_with("line 9: ") && error.contains("wieght"), "{error}");
 }
 
 #[test]
-fn unknown_sections_are_refused() {
-    let error = refused("[keys]", "[extra]\n[keys]");
+fn rejects_unknown_sections_and_missing_fields() {
+    let error = error_after_replacing("[keys]", "[extra]\n[keys]");
     assert!(error.contains("extra"), "{error}");
-    let error = refused("region = \"eu\"", "");
+    let error = error_after_replacing("region = \"eu\"", "");
     assert!(error.contains("region"), "{error}");
 }
 
 #[test]
-fn a_file_error_names_the_file() {
+fn errors_include_file_path() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("node.toml");
     assert!(matches!(Config::read(&path), Err(ConfigError::Unreadable { .. })));
@@ -178,14 +183,14 @@ fn a_file_error_names_the_file() {
 fn durations_and_sizes_may_have_units() {
     let more = "[engine]\ncache_bytes_max = '2GiB'\n[api]\ndrain_timeout_ms = '1.1s'\ncall_timeout_max_ms = \"30 m\"\n\
                 [redis]\nusers = { many_bytes = '1MB' }\n[keys]";
-    let config = Config::parse(&SMALL.replace("[keys]", more)).unwrap();
+    let config = Config::parse(&MINIMAL_CONFIG.replace("[keys]", more)).unwrap();
     assert_eq!(config.engine.cache_bytes_max, 2 << 30);
     assert_eq!((config.api.drain_timeout_ms, config.api.call_timeout_max_ms), (1_100, 1_800_000));
     assert_eq!(config.redis.users["many_bytes"], Path::new("1MB"));
 }
 
 #[test]
-fn a_wrong_type_or_unit_names_the_key() {
+fn type_and_unit_errors_name_the_key() {
     for (setting, expected) in [
         ("calls_max = 'many'", "api.calls_max: invalid type"),
         ("metrics_need_login = 1", "api.metrics_need_login: invalid type"),
@@ -195,13 +200,13 @@ fn a_wrong_type_or_unit_names_the_key() {
         ("drain_timeout_ms = '500us'", "api.drain_timeout_ms: expected a whole number"),
         ("feed_message_bytes = '30m'", "api.feed_message_bytes: expected a number with a unit"),
     ] {
-        let error = refused("[keys]", &format!("[api]\n{setting}\n[keys]"));
+        let error = error_after_replacing("[keys]", &format!("[api]\n{setting}\n[keys]"));
         assert!(error.contains(expected), "{error}");
     }
 }
 
 #[test]
-fn a_tilde_is_the_home_directory_in_every_path() {
+fn expands_tilde_in_every_path() {
     let mut file: toml::Table = Config::default_text().parse().unwrap();
     let settings = file.iter_mut().flat_map(|(_, section)| section.as_table_mut().unwrap());
     let paths = settings.filter(|(key, _)| key.ends_with("file") || key.ends_with("_dir"));

@@ -11,7 +11,7 @@ use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKey
 use rustls::sign::CertifiedKey;
 use zeroize::Zeroizing;
 
-const BEGIN: &str = "-----BEGIN ";
+const BEGIN_MARKER: &str = "-----BEGIN ";
 const DASHES: &str = "-----";
 /// The start of a PEM block after base64 encoding, which is how `kubectl get secret` prints PEM files.
 const BEGIN_IN_BASE64: &str = "LS0tLS1CRUdJT";
@@ -58,7 +58,7 @@ pub enum PemError {
 /// # Errors
 /// Fails if `text` contains no certificate, or if a block is corrupt or unsupported.
 pub fn certificates(text: &str) -> Result<Vec<CertificateDer<'static>>, PemError> {
-    find(text, "certificate", |label, der| match label {
+    parse_blocks(text, "certificate", |label, der| match label {
         "CERTIFICATE" => Ok(Some(der.to_vec().into())),
         "TRUSTED CERTIFICATE" => Err(PemError::TrustedCertificate),
         _ => Ok(None),
@@ -70,7 +70,7 @@ pub fn certificates(text: &str) -> Result<Vec<CertificateDer<'static>>, PemError
 /// # Errors
 /// Fails if `text` contains no revocation list, or if a block is corrupt.
 pub fn revocation_lists(text: &str) -> Result<Vec<CertificateRevocationListDer<'static>>, PemError> {
-    find(text, "CRL", |label, der| Ok((label == "X509 CRL").then(|| der.to_vec().into())))
+    parse_blocks(text, "CRL", |label, der| Ok((label == "X509 CRL").then(|| der.to_vec().into())))
 }
 
 /// Parses the first private key in `text`.
@@ -78,7 +78,7 @@ pub fn revocation_lists(text: &str) -> Result<Vec<CertificateRevocationListDer<'
 /// # Errors
 /// Fails if `text` contains no private key, if a key is encrypted, or if a block is corrupt.
 pub fn private_key(text: &str) -> Result<PrivateKeyDer<'static>, PemError> {
-    let keys = find(text, "private key", |label, der| match label {
+    let keys = parse_blocks(text, "private key", |label, der| match label {
         "PRIVATE KEY" => Ok(Some(PrivateKeyDer::Pkcs8(der.to_vec().into()))),
         "RSA PRIVATE KEY" => Ok(Some(PrivateKeyDer::Pkcs1(der.to_vec().into()))),
         "EC PRIVATE KEY" => Ok(Some(PrivateKeyDer::Sec1(der.to_vec().into()))),
@@ -110,7 +110,7 @@ pub fn certified_key(
 
 /// Calls `parse` with the label and DER bytes of each PEM block, and collects the results. Fails if there are
 /// no results.
-fn find<T>(
+fn parse_blocks<T>(
     text: &str,
     kind: &'static str,
     parse: impl Fn(&str, &[u8]) -> Result<Option<T>, PemError>,
@@ -120,7 +120,7 @@ fn find<T>(
     let mut content = Zeroizing::new(String::with_capacity(text.len()));
     content.extend(text.split_inclusive(['\n', '\r']).filter(|line| !is_comment(line)));
     let mut items = Vec::new();
-    for (number, block) in (1..).zip(content.split(BEGIN).skip(1)) {
+    for (number, block) in (1..).zip(content.split(BEGIN_MARKER).skip(1)) {
         let (label, rest) = block.split_once(DASHES).ok_or(PemError::Corrupt(number))?;
         let (body, _) =
             rest.split_once(&format!("-----END {label}{DASHES}")).ok_or(PemError::Corrupt(number))?;
@@ -131,7 +131,7 @@ fn find<T>(
             parse("ENCRYPTED PRIVATE KEY", &[])?;
             continue;
         }
-        items.extend(parse(label, &decode(body).ok_or(PemError::Corrupt(number))?)?);
+        items.extend(parse(label, &decode_body(body).ok_or(PemError::Corrupt(number))?)?);
     }
     match items.is_empty() {
         false => Ok(items),
@@ -143,7 +143,7 @@ fn find<T>(
 
 /// Decodes the base64 body of a PEM block. Ignores whitespace, and also the escapes `\n` and `\r`, which JSON
 /// and environment variables substitute for line breaks.
-fn decode(body: &str) -> Option<Zeroizing<Vec<u8>>> {
+fn decode_body(body: &str) -> Option<Zeroizing<Vec<u8>>> {
     let mut digits = Zeroizing::new(String::with_capacity(body.len()));
     digits.extend(body.split(r"\n").flat_map(|line| line.split(r"\r")).flat_map(str::split_whitespace));
     STANDARD.decode(digits.as_bytes()).ok().map(Zeroizing::new)
@@ -153,19 +153,19 @@ fn decode(body: &str) -> Option<Zeroizing<Vec<u8>>> {
 mod tests {
     use super::*;
 
-    const FIRST: &str = "-----BEGIN CERTIFICATE-----\nZmly\nc3Q=\n-----END CERTIFICATE-----\n";
-    const SECOND: &str = "-----BEGIN CERTIFICATE-----\nc2Vj\nb25k\n-----END CERTIFICATE-----\n";
+    const FIRST_CERTIFICATE: &str = "-----BEGIN CERTIFICATE-----\nZmly\nc3Q=\n-----END CERTIFICATE-----\n";
+    const SECOND_CERTIFICATE: &str = "-----BEGIN CERTIFICATE-----\nc2Vj\nb25k\n-----END CERTIFICATE-----\n";
 
-    fn read(text: &str) -> Result<Vec<String>, PemError> {
+    fn certificate_contents(text: &str) -> Result<Vec<String>, PemError> {
         Ok(certificates(text)?.iter().map(|der| String::from_utf8_lossy(der).into_owned()).collect())
     }
 
     #[test]
-    fn no_block_of_a_bundle_is_skipped() {
-        let bundle = format!("{FIRST}{SECOND}");
+    fn parses_every_block_of_a_reformatted_bundle() {
+        let bundle = format!("{FIRST_CERTIFICATE}{SECOND_CERTIFICATE}");
         for text in [
-            format!("\u{feff}{FIRST}\u{feff}{SECOND}"),
-            format!("subject=CN=ca\n{}{SECOND}trailing text", FIRST.trim_end()),
+            format!("\u{feff}{FIRST_CERTIFICATE}\u{feff}{SECOND_CERTIFICATE}"),
+            format!("subject=CN=ca\n{}{SECOND_CERTIFICATE}trailing text", FIRST_CERTIFICATE.trim_end()),
             bundle.replace('\n', "\r\n"),
             bundle.replace('\n', "\r"),
             bundle.replace('\n', " \n    "),
@@ -173,28 +173,44 @@ mod tests {
             bundle.replace('\n', ""),
             bundle.replace('\n', r"\r\n"),
         ] {
-            assert_eq!(read(&text).unwrap(), ["first", "second"], "{text}");
+            assert_eq!(certificate_contents(&text).unwrap(), ["first", "second"], "{text}");
         }
     }
 
     #[test]
     fn a_block_that_is_commented_out_is_ignored() {
-        let commented: String = FIRST.lines().map(|line| format!("# {line}\n")).collect();
-        assert_eq!(read(&(commented + SECOND)).unwrap(), ["second"]);
+        let commented: String = FIRST_CERTIFICATE.lines().map(|line| format!("# {line}\n")).collect();
+        assert_eq!(certificate_contents(&(commented + SECOND_CERTIFICATE)).unwrap(), ["second"]);
     }
 
     #[test]
     fn errors_name_the_cause() {
-        assert_eq!(read(&format!("{FIRST}{}", &SECOND[..35])), Err(PemError::Corrupt(2)));
-        assert_eq!(read(&format!("{}{SECOND}", &FIRST[..35])), Err(PemError::Corrupt(1)));
-        assert_eq!(read(&FIRST.replace("Zmly", "Zm?y")), Err(PemError::Corrupt(1)));
-        assert_eq!(read(&STANDARD.encode(FIRST)), Err(PemError::Base64Encoded));
-        assert_eq!(read(&FIRST.chars().flat_map(|c| [c, '\0']).collect::<String>()), Err(PemError::Utf16));
-        assert_eq!(read(&FIRST.replace("CERT", "TRUSTED CERT")), Err(PemError::TrustedCertificate));
-        assert_eq!(private_key(FIRST), Err(PemError::Missing("private key")));
-        let pkcs8 = FIRST.replace("CERTIFICATE", "ENCRYPTED PRIVATE KEY");
-        let traditional =
-            FIRST.replace("CERTIFICATE", "EC PRIVATE KEY").replace("Zmly", "Proc-Type: 4,ENCRYPTED");
+        assert_eq!(
+            certificate_contents(&format!("{FIRST_CERTIFICATE}{}", &SECOND_CERTIFICATE[..35])),
+            Err(PemError::Corrupt(2))
+        );
+        assert_eq!(
+            certificate_contents(&format!("{}{SECOND_CERTIFICATE}", &FIRST_CERTIFICATE[..35])),
+            Err(PemError::Corrupt(1))
+        );
+        assert_eq!(
+            certificate_contents(&FIRST_CERTIFICATE.replace("Zmly", "Zm?y")),
+            Err(PemError::Corrupt(1))
+        );
+        assert_eq!(certificate_contents(&STANDARD.encode(FIRST_CERTIFICATE)), Err(PemError::Base64Encoded));
+        assert_eq!(
+            certificate_contents(&FIRST_CERTIFICATE.chars().flat_map(|c| [c, '\0']).collect::<String>()),
+            Err(PemError::Utf16)
+        );
+        assert_eq!(
+            certificate_contents(&FIRST_CERTIFICATE.replace("CERT", "TRUSTED CERT")),
+            Err(PemError::TrustedCertificate)
+        );
+        assert_eq!(private_key(FIRST_CERTIFICATE), Err(PemError::Missing("private key")));
+        let pkcs8 = FIRST_CERTIFICATE.replace("CERTIFICATE", "ENCRYPTED PRIVATE KEY");
+        let traditional = FIRST_CERTIFICATE
+            .replace("CERTIFICATE", "EC PRIVATE KEY")
+            .replace("Zmly", "Proc-Type: 4,ENCRYPTED");
         for text in [pkcs8, traditional] {
             assert_eq!(private_key(&text), Err(PemError::Encrypted));
         }
@@ -202,7 +218,7 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn noise_never_panics(text in "(-----|BEGIN |END |PRIVATE KEY|QUJD|\\\\n|\n|#|é){0,24}") {
+        fn fuzz_arbitrary_input_never_panics(text in "(-----|BEGIN |END |PRIVATE KEY|QUJD|\\\\n|\n|#|é){0,24}") {
             if private_key(&text).is_ok() {
                 proptest::prop_assert!(text.contains("-----END PRIVATE KEY-----"));
             }

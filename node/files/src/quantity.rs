@@ -5,7 +5,7 @@ use std::time::Duration;
 
 /// Parses a duration such as `40ms`, `1.5s`, `30m`, `12h` or `7d`.
 pub fn parse_duration(text: &str) -> Result<Duration, String> {
-    let (number, unit) = split(text);
+    let (number, unit) = split_number_and_unit(text);
     let unit_s = match unit {
         "us" => 1e-6,
         "ms" => 1e-3,
@@ -22,7 +22,7 @@ pub fn parse_duration(text: &str) -> Result<Duration, String> {
 /// Parses a bandwidth in bits per second, such as `500kbit`, `100mbit` or `1gbit`, and returns bytes per
 /// second.
 pub fn parse_bandwidth(text: &str) -> Result<u64, String> {
-    let (number, unit) = split(text);
+    let (number, unit) = split_number_and_unit(text);
     let unit_bits = match unit {
         "bit" => 1e0,
         "kbit" => 1e3,
@@ -42,7 +42,7 @@ pub fn parse_bandwidth(text: &str) -> Result<u64, String> {
 
 /// Parses a size such as `1048576`, `64MiB` or `1GB`, and returns the number of bytes.
 pub fn parse_bytes(text: &str) -> Result<u64, String> {
-    let (number, unit) = split(text);
+    let (number, unit) = split_number_and_unit(text);
     let unit_bytes: u64 = match unit {
         "" | "B" => 1,
         "kB" => 1_000,
@@ -63,8 +63,8 @@ pub fn parse_bytes(text: &str) -> Result<u64, String> {
 
 /// Parses a count such as `2000`, `20k` or `1.5M`.
 pub fn parse_count(text: &str) -> Result<u64, String> {
-    let (number, unit) = split(text);
-    let times = match unit {
+    let (number, unit) = split_number_and_unit(text);
+    let multiplier = match unit {
         "" => 1.0,
         "k" | "K" => 1e3,
         "M" => 1e6,
@@ -72,14 +72,14 @@ pub fn parse_count(text: &str) -> Result<u64, String> {
         _ => return Err("expected a number with an optional suffix (k, M or G), for example 20k".into()),
     };
     let value: f64 = number.parse().map_err(|_| format!("{number:?} is not a number"))?;
-    let count = value * times;
+    let count = value * multiplier;
     if !(0.0..=1e15).contains(&count) || count.fract() != 0.0 {
         return Err("the count must be a whole number from 0 to 1000000G".into());
     }
     Ok(count as u64)
 }
 
-fn split(text: &str) -> (&str, &str) {
+fn split_number_and_unit(text: &str) -> (&str, &str) {
     let end = text.find(|c: char| c.is_ascii_alphabetic()).unwrap_or(text.len());
     let (number, unit) = text.split_at(end);
     (number.trim(), unit.trim())
@@ -90,7 +90,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn durations() {
+    fn parses_durations() {
         assert_eq!(parse_duration("40ms"), Ok(Duration::from_millis(40)));
         assert_eq!(parse_duration("1.5s"), Ok(Duration::from_millis(1500)));
         assert_eq!(parse_duration("12h"), Ok(Duration::from_secs(43_200)));
@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn sizes() {
+    fn parses_sizes() {
         assert_eq!(parse_bytes("100"), Ok(100));
         assert_eq!(parse_bytes("64MiB"), Ok(64 << 20));
         assert_eq!(parse_bytes("2GB"), Ok(2_000_000_000));
@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn counts() {
+    fn parses_counts() {
         assert_eq!(parse_count("2000"), Ok(2_000));
         assert_eq!(parse_count("1.5M"), Ok(1_500_000));
         for wrong in ["-1", "0.5", "2 m", "NaN", "inf", ""] {
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn bandwidths() {
+    fn parses_bandwidths() {
         assert_eq!(parse_bandwidth("100mbit"), Ok(12_500_000));
         assert_eq!(parse_bandwidth("1gbit"), Ok(125_000_000));
         assert!(parse_bandwidth("0mbit").is_err());

@@ -42,7 +42,7 @@ fn read_bytes(path: &Path) -> io::Result<Zeroizing<Vec<u8>>> {
     let mut bytes =
         Zeroizing::new(Vec::with_capacity(file.metadata()?.len().min(FILE_BYTES_MAX) as usize + 1));
     if file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)? as u64 > FILE_BYTES_MAX {
-        return Err(invalid(format!("it is larger than {} MiB", FILE_BYTES_MAX >> 20)));
+        return Err(invalid_data_error(format!("it is larger than {} MiB", FILE_BYTES_MAX >> 20)));
     }
     Ok(bytes)
 }
@@ -54,7 +54,9 @@ fn decode(bytes: &[u8]) -> io::Result<Zeroizing<String>> {
         [0xEF, 0xBB, 0xBF, bytes @ ..] | bytes => decode_utf8(bytes)?,
     };
     if text.contains('\0') {
-        return Err(invalid("it is binary, or UTF-16 without a byte order mark; save it as UTF-8"));
+        return Err(invalid_data_error(
+            "it is binary, or UTF-16 without a byte order mark; save it as UTF-8",
+        ));
     }
     Ok(text)
 }
@@ -62,7 +64,7 @@ fn decode(bytes: &[u8]) -> io::Result<Zeroizing<String>> {
 fn decode_utf8(bytes: &[u8]) -> io::Result<Zeroizing<String>> {
     str::from_utf8(bytes).map(|text| text.to_owned().into()).map_err(|error| {
         let line = bytes[..error.valid_up_to()].split(|byte| *byte == b'\n').count();
-        invalid(format!("line {line} is not valid UTF-8; save the file as UTF-8"))
+        invalid_data_error(format!("line {line} is not valid UTF-8; save the file as UTF-8"))
     })
 }
 
@@ -70,10 +72,10 @@ fn decode_utf16(bytes: &[u8], to_unit: fn([u8; 2]) -> u16) -> io::Result<Zeroizi
     let (units, rest) = bytes.as_chunks();
     let text: Result<String, _> = char::decode_utf16(units.iter().copied().map(to_unit)).collect();
     let text = text.ok().filter(|_| rest.is_empty());
-    text.map(Zeroizing::new).ok_or_else(|| invalid("it is not valid UTF-16; save it as UTF-8"))
+    text.map(Zeroizing::new).ok_or_else(|| invalid_data_error("it is not valid UTF-16; save it as UTF-8"))
 }
 
-fn invalid(message: impl Into<String>) -> io::Error {
+fn invalid_data_error(message: impl Into<String>) -> io::Error {
     io::Error::new(ErrorKind::InvalidData, message.into())
 }
 

@@ -18,12 +18,12 @@ pub(super) trait RequiresGrant {
 }
 
 /// Ends a stream with `NOT_GRANTED` when the client's grant is removed. No message is sent after the removal.
-pub(super) fn while_granted<T>(
+pub(super) fn end_when_grant_removed<T>(
     messages: impl Stream<Item = Result<T, Status>>,
     permit: Permit<'static>,
 ) -> impl Stream<Item = Result<T, Status>> {
     stream::try_unfold(
-        (Box::pin(messages), Box::pin(permit.revoked())),
+        (Box::pin(messages), Box::pin(permit.wait_until_revoked())),
         |(mut messages, mut revoked)| async {
             // `biased` checks for the removal first, so a message that is already available cannot follow it.
             let message = tokio::select! {
@@ -37,9 +37,9 @@ pub(super) fn while_granted<T>(
 }
 
 /// A response that may mention namespaces which the client is not allowed to see.
-pub(super) trait Seen: Sized {
+pub(super) trait FilterByGrants: Sized {
     /// Removes the namespaces for which the caller has no grant.
-    fn seen_by(self, _: &Caller) -> Self {
+    fn filter_for_caller(self, _: &Caller) -> Self {
         self
     }
 }
@@ -49,7 +49,7 @@ macro_rules! with_role {
         impl RequiresGrant for $request {
             fn permit(&self, caller: &Caller) -> Result<Permit<'static>, Failure> {
                 let role = const { required_role($method) };
-                Permit::request(caller, $method, role, &self.namespace).map(Permit::into_owned)
+                Permit::acquire(caller, $method, role, &self.namespace).map(Permit::into_owned)
             }
         }
     )*};
@@ -91,25 +91,25 @@ without_role! {
     "/sojourn.token.v1.TokenService/GetKeys": token::v1::GetKeysRequest;
 }
 
-impl Seen for directory::v1::ListSessionsResponse {}
-impl Seen for directory::v1::EndSessionResponse {}
-impl Seen for directory::v1::EndAllSessionsResponse {}
-impl Seen for directory::v1::EndNamespaceResponse {}
-impl Seen for directory::v1::ReceiptResponse {}
-impl Seen for directory::v1::GetPolicyResponse {}
-impl Seen for directory::v1::SetPolicyResponse {}
+impl FilterByGrants for directory::v1::ListSessionsResponse {}
+impl FilterByGrants for directory::v1::EndSessionResponse {}
+impl FilterByGrants for directory::v1::EndAllSessionsResponse {}
+impl FilterByGrants for directory::v1::EndNamespaceResponse {}
+impl FilterByGrants for directory::v1::ReceiptResponse {}
+impl FilterByGrants for directory::v1::GetPolicyResponse {}
+impl FilterByGrants for directory::v1::SetPolicyResponse {}
 
-impl Seen for directory::v1::ListPoliciesResponse {
-    fn seen_by(mut self, caller: &Caller) -> Self {
-        self.policies.retain(|policy| caller.sees(&policy.namespace));
+impl FilterByGrants for directory::v1::ListPoliciesResponse {
+    fn filter_for_caller(mut self, caller: &Caller) -> Self {
+        self.policies.retain(|policy| caller.can_see_namespace(&policy.namespace));
         self
     }
 }
 
-impl Seen for export::v1::ListNamespacesResponse {
-    fn seen_by(mut self, caller: &Caller) -> Self {
-        self.live_records.retain(|namespace, _| caller.sees(namespace));
-        self.ended_records.retain(|namespace, _| caller.sees(namespace));
+impl FilterByGrants for export::v1::ListNamespacesResponse {
+    fn filter_for_caller(mut self, caller: &Caller) -> Self {
+        self.live_records.retain(|namespace, _| caller.can_see_namespace(namespace));
+        self.ended_records.retain(|namespace, _| caller.can_see_namespace(namespace));
         self
     }
 }

@@ -10,7 +10,7 @@ use futures::Stream;
 use futures::stream::StreamExt;
 use sojourn_base::security::NodeTls;
 use sojourn_base::telemetry::{BOUNDS_US, Logs};
-use sojourn_membership::{Members, Membership, Node, NodeState};
+use sojourn_membership::{Membership, MembershipHandle, Node, NodeState};
 use sojourn_model::session::{Partition, ReplicaId};
 use sojourn_proto::cluster::v1 as pb;
 use sojourn_proto::cluster::v1::cluster_service_server::ClusterService;
@@ -20,7 +20,7 @@ use tokio_stream::wrappers::WatchStream;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
 
-use super::condition;
+use super::diagnostics;
 use super::handler::Handler;
 use super::keep_alive::keep_alive;
 use super::status::{Failure, Reason};
@@ -35,42 +35,43 @@ pub(super) struct KeysInUse {
 }
 
 /// The implementation of the gRPC `ClusterService`.
-pub(super) struct Cluster {
+pub(super) struct ClusterServiceImpl {
     pub(super) handler: Arc<Handler>,
-    pub(super) members: Members,
+    pub(super) members: MembershipHandle,
     store: Arc<dyn Store>,
     tls: NodeTls,
     logs: Option<Arc<Logs>>,
     stopping: CancellationToken,
     keys: KeysInUse,
     /// When the service was created, on the monotonic clock.
-    started: Duration,
+    started_at: Duration,
 }
 
-impl Cluster {
+impl ClusterServiceImpl {
     /// Creates the service. `WatchLayout` streams end when `stopping` is canceled.
     #[must_use]
     pub(super) fn new(
         handler: Arc<Handler>,
-        members: Members,
+        members: MembershipHandle,
         store: Arc<dyn Store>,
         tls: NodeTls,
         logs: Option<Arc<Logs>>,
         stopping: CancellationToken,
         keys: KeysInUse,
     ) -> Self {
-        let started = handler.coordinator.env.clock.monotonic();
-        Self { handler, members, store, tls, logs, stopping, keys, started }
+        let started_at = handler.coordinator.env.clock.monotonic();
+        Self { handler, members, store, tls, logs, stopping, keys, started_at }
     }
 
     fn uptime_ms(&self) -> u64 {
-        let uptime = self.handler.coordinator.env.clock.monotonic().saturating_sub(self.started);
+        let uptime = self.handler.coordinator.env.clock.monotonic().saturating_sub(self.started_at);
         u64::try_from(uptime.as_millis()).unwrap_or(u64::MAX)
     }
 
-    fn digests(&self, membership: &Membership) -> Vec<pb::PartitionDigest> {
-        let all = (0..=u16::MAX).map(Partition).take(membership.layout.partitions.len());
-        let held = all.filter(|partition| self.handler.coordinator.router.is_here(*partition));
+    fn partition_digests(&self, membership: &Membership) -> Vec<pb::PartitionDigest> {
+        let partitions = (0..=u16::MAX).map(Partition).take(membership.layout.partitions.len());
+        let local_partitions =
+            partitions.filter(|partition| self.handler.coordinator.router.serves_partition(*partition));
         let digest = |partition: Partition| {
             let digest = self.handler.coordinator.engine.digest(partition);
             pb::PartitionDigest {
@@ -79,25 +80,30 @@ impl Cluster {
                 records: digest.records,
             }
         };
-        held.map(digest).collect()
+        local_partitions.map(digest).collect()
     }
 
     /// Estimates the total record size, in bytes, of each partition in `digests`. If a partition has too few
     /// records in memory for an estimate, the average record size of the other partitions is used.
-    fn digest_bytes(&self, digests: &[pb::PartitionDigest]) -> Vec<u64> {
+    fn estimate_partition_bytes(&self, digests: &[pb::PartitionDigest]) -> Vec<u64> {
         let partition =
             |digest: &pb::PartitionDigest| Partition(u16::try_from(digest.partition).unwrap_or(u16::MAX));
-        let known: Vec<Option<u64>> = digests
+        let estimates: Vec<Option<u64>> = digests
             .iter()
-            .map(|digest| self.handler.coordinator.engine.record_bytes(partition(digest)))
+            .map(|digest| self.handler.coordinator.engine.estimated_record_bytes(partition(digest)))
             .collect();
-        let told = digests.iter().zip(&known).filter_map(|(digest, bytes)| Some((digest.records, (*bytes)?)));
-        let (records, bytes) = told.fold((0, 0), |sum, one| (sum.0 + one.0, sum.1 + one.1));
-        let mean = u64::checked_div(bytes, records).unwrap_or_default();
-        digests.iter().zip(known).map(|(digest, bytes)| bytes.unwrap_or(digest.records * mean)).collect()
+        let samples =
+            digests.iter().zip(&estimates).filter_map(|(digest, bytes)| Some((digest.records, (*bytes)?)));
+        let (records, bytes) = samples.fold((0, 0), |sum, sample| (sum.0 + sample.0, sum.1 + sample.1));
+        let mean_record_bytes = u64::checked_div(bytes, records).unwrap_or_default();
+        digests
+            .iter()
+            .zip(estimates)
+            .map(|(digest, bytes)| bytes.unwrap_or(digest.records * mean_record_bytes))
+            .collect()
     }
 
-    fn handover(&self) -> pb::Handover {
+    fn handover_status(&self) -> pb::Handover {
         let handover = self.handler.replication.handover();
         let count = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
         pb::Handover {
@@ -112,7 +118,7 @@ impl Cluster {
         Some(pb::SyncProgress { partitions: count(partitions), synced_partitions: count(synced) })
     }
 
-    fn peers(&self, membership: &Membership) -> Vec<pb::PeerStatus> {
+    fn peer_statuses(&self, membership: &Membership) -> Vec<pb::PeerStatus> {
         let status = |peer: PeerState| {
             let node = membership.nodes.get(&peer.replica);
             pb::PeerStatus {
@@ -131,7 +137,7 @@ impl Cluster {
 }
 
 #[tonic::async_trait]
-impl ClusterService for Cluster {
+impl ClusterService for ClusterServiceImpl {
     type WatchLayoutStream = Pin<Box<dyn Stream<Item = Result<pb::Layout, Status>> + Send>>;
 
     async fn get_status(
@@ -140,18 +146,18 @@ impl ClusterService for Cluster {
     ) -> Result<Response<pb::GetStatusResponse>, Status> {
         let handler = &self.handler;
         let membership = handler.coordinator.router.membership();
-        let own = membership.nodes.get(&handler.coordinator.router.own());
+        let local_node = membership.nodes.get(&handler.coordinator.router.local_replica());
         let include_digests = request.into_inner().include_digests;
-        let usage = handler.coordinator.engine.stats();
+        let engine_stats = handler.coordinator.engine.stats();
         let not_ready_reasons =
-            condition::not_ready_reasons(handler, &membership, self.stopping.is_cancelled());
-        let key = membership.keys.get(&handler.coordinator.router.own());
-        let digests = if include_digests { self.digests(&membership) } else { Vec::new() };
+            diagnostics::not_ready_reasons(handler, &membership, self.stopping.is_cancelled());
+        let key = membership.keys.get(&handler.coordinator.router.local_replica());
+        let digests = if include_digests { self.partition_digests(&membership) } else { Vec::new() };
         // If the Raft log cannot be read from disk, report zeros instead of failing the request.
         let (raft_log_term, raft_log_index) = self.members.log_end().await.unwrap_or_default();
-        let (disk_bytes, disk_free_bytes) = handler.disk_bytes(&self.store).await;
+        let (disk_bytes, disk_free_bytes) = handler.disk_usage(&self.store).await;
         Ok(Response::new(pb::GetStatusResponse {
-            node: own.map(|node| member(node, &membership)),
+            node: local_node.map(|node| encode_member(node, &membership)),
             cluster_id: membership.cluster_id.clone(),
             incarnation: handler.coordinator.engine.origin().incarnation,
             ready: not_ready_reasons.is_empty(),
@@ -159,20 +165,20 @@ impl ClusterService for Cluster {
             raft_leader: membership.leader.map_or(0, |leader| leader.0.into()),
             raft_term: membership.term,
             layout_version: membership.layout.version,
-            next_layout_version: next_version(&membership),
-            unsynced_replica_ids: unsynced(&membership),
-            sessions: usage.records,
-            live_sessions: handler.live_sessions().await.ok(),
+            next_layout_version: next_layout_version(&membership),
+            unsynced_replica_ids: unsynced_replica_ids(&membership),
+            sessions: engine_stats.records,
+            live_sessions: handler.estimate_live_sessions().await.ok(),
             uptime_ms: Some(self.uptime_ms()),
-            resident_bytes: usage.cache_bytes,
-            held_bytes: usage.held_bytes,
-            log_bytes: usage.log_disk_bytes,
+            resident_bytes: engine_stats.cache_bytes,
+            held_bytes: engine_stats.held_bytes,
+            log_bytes: engine_stats.log_disk_bytes,
             disk_bytes,
             disk_free_bytes,
-            peers: self.peers(&membership),
-            digest_bytes: self.digest_bytes(&digests),
+            peers: self.peer_statuses(&membership),
+            digest_bytes: self.estimate_partition_bytes(&digests),
             digests,
-            handover: Some(self.handover()),
+            handover: Some(self.handover_status()),
             sync: self.sync_progress(),
             raft_log_term,
             raft_log_index,
@@ -187,12 +193,12 @@ impl ClusterService for Cluster {
             imported_records_total: handler.coordinator.counters.imported(),
             clock_offset_ms: handler.coordinator.engine.clock_offset_ms(),
             key_fingerprint: key.map(ToString::to_string).unwrap_or_default(),
-            warnings: condition::warnings(handler, &membership, &self.tls),
+            warnings: diagnostics::warnings(handler, &membership, &self.tls),
             certificate_expires_at_ms: self.tls.expires_at_ms(),
-            calls: handler.told_calls(),
+            calls: handler.encode_request_latencies(),
             duration_bounds_us: BOUNDS_US.to_vec(),
-            ends: Some(handler.told_ends(&usage)),
-            revocations_ages: handler.told_ages(),
+            ends: Some(handler.encode_ended_session_counts(&engine_stats)),
+            revocations_ages: handler.encode_revocation_lags(),
             cache_bytes_max: handler.coordinator.engine.config().cache_bytes_max() as u64,
             cores: handler.cores,
             disk_key: self.keys.disk_key.into(),
@@ -207,14 +213,14 @@ impl ClusterService for Cluster {
         let membership = self.handler.coordinator.router.membership();
         Ok(Response::new(pb::ListMembersResponse {
             cluster_id: membership.cluster_id.clone(),
-            members: membership.nodes.values().map(|node| member(node, &membership)).collect(),
+            members: membership.nodes.values().map(|node| encode_member(node, &membership)).collect(),
             epoch: membership.epoch,
         }))
     }
 
     async fn get_layout(&self, _: Request<pb::GetLayoutRequest>) -> Result<Response<pb::Layout>, Status> {
         let router = &self.handler.coordinator.router;
-        let mut response = Response::new(layout(&router.membership()));
+        let mut response = Response::new(encode_layout(&router.membership()));
         if let Ok(region) = router.region().parse() {
             response.metadata_mut().insert(sojourn_proto::metadata::REGION, region);
         }
@@ -228,20 +234,20 @@ impl ClusterService for Cluster {
         let mut last = None;
         let changes =
             WatchStream::new(self.handler.coordinator.router.watch()).filter_map(move |membership| {
-                let layout = layout(&membership);
-                let places = layout.nodes.iter().map(|node| (node.replica_id, node.address.clone()));
-                let places: Vec<(u32, String)> = places.collect();
+                let layout = encode_layout(&membership);
+                let addresses = layout.nodes.iter().map(|node| (node.replica_id, node.address.clone()));
+                let addresses: Vec<(u32, String)> = addresses.collect();
                 // Compare both the addresses and the epoch. A node announces its new address before Raft
                 // commits it, and clients use the epoch to decide which layout is newer.
                 let versions = (layout.version, layout.next_version, layout.epoch);
-                let seen = (versions, layout.unsynced_replica_ids.clone(), places);
-                let changed = last.as_ref() != Some(&seen);
-                last = Some(seen);
+                let current = (versions, layout.unsynced_replica_ids.clone(), addresses);
+                let changed = last.as_ref() != Some(&current);
+                last = Some(current);
                 std::future::ready(changed.then_some(Ok(layout)))
             });
         // Resend the current layout as the keepalive message. Clients ignore a layout that they already have.
         let latest = self.handler.clone();
-        let changes = keep_alive(changes, move || Ok(layout(&latest.coordinator.router.membership())));
+        let changes = keep_alive(changes, move || Ok(encode_layout(&latest.coordinator.router.membership())));
         let until_stopped = changes.take_until(self.stopping.clone().cancelled_owned());
         Ok(Response::new(Box::pin(until_stopped)))
     }
@@ -257,38 +263,38 @@ impl ClusterService for Cluster {
         &self,
         request: Request<pb::NodeChange>,
     ) -> Result<Response<pb::ChangeNodesResponse>, Status> {
-        let timeout = timeout::timeout(request.metadata())?;
+        let timeout = timeout::request_timeout(request.metadata())?;
         let caller = self.handler.caller(request.extensions());
-        let entry = caller.begin("ChangeNodes", "").map_err(Failure::into_status)?;
-        let made = Cluster::change_nodes(self, request.get_ref(), timeout).await;
-        caller.ended(entry, made.as_ref().err().map(|failure| failure.reason().as_str()));
-        made.map(Response::new).map_err(Failure::into_status)
+        let entry = caller.begin_audit("ChangeNodes", "").map_err(Failure::into_status)?;
+        let result = ClusterServiceImpl::change_nodes(self, request.get_ref(), timeout).await;
+        caller.finish_audit(entry, result.as_ref().err().map(|failure| failure.reason().as_str()));
+        result.map(Response::new).map_err(Failure::into_status)
     }
 
     async fn set_log_filter(
         &self,
         request: Request<pb::SetLogFilterRequest>,
     ) -> Result<Response<pb::SetLogFilterResponse>, Status> {
-        let unable = || {
+        let logging_unavailable = || {
             Failure::new(
                 Reason::Internal,
                 "cannot set the log filter: the process that embeds this node \
                 has not set up Sojourn's logging",
             )
         };
-        let logs = self.logs.as_ref().ok_or_else(|| unable().into_status())?;
+        let logs = self.logs.as_ref().ok_or_else(|| logging_unavailable().into_status())?;
         let caller = self.handler.caller(request.extensions());
-        let entry = caller.begin("SetLogFilter", "").map_err(Failure::into_status)?;
-        let set = logs.set_filter(&request.into_inner().log_filter);
-        caller.ended(entry, set.as_ref().err().map(|_| Reason::InvalidField.as_str()));
-        let log_filter = set.map_err(|allowed| {
-            Failure::field("log_filter", &format!("a valid log filter: {allowed}")).into_status()
+        let entry = caller.begin_audit("SetLogFilter", "").map_err(Failure::into_status)?;
+        let result = logs.set_filter(&request.into_inner().log_filter);
+        caller.finish_audit(entry, result.as_ref().err().map(|_| Reason::InvalidField.as_str()));
+        let log_filter = result.map_err(|allowed| {
+            Failure::invalid_field("log_filter", &format!("a valid log filter: {allowed}")).into_status()
         })?;
         Ok(Response::new(pb::SetLogFilterResponse { log_filter }))
     }
 }
 
-pub(super) fn member(node: &Node, membership: &Membership) -> pb::Member {
+pub(super) fn encode_member(node: &Node, membership: &Membership) -> pb::Member {
     let state = match node.state {
         NodeState::Joining => pb::NodeState::Joining,
         NodeState::Active => pb::NodeState::Active,
@@ -307,30 +313,35 @@ pub(super) fn member(node: &Node, membership: &Membership) -> pb::Member {
     }
 }
 
-fn next_version(membership: &Membership) -> u64 {
+fn next_layout_version(membership: &Membership) -> u64 {
     membership.layout.next.as_ref().map_or(0, |next| next.version)
 }
 
-fn unsynced(membership: &Membership) -> Vec<u32> {
+fn unsynced_replica_ids(membership: &Membership) -> Vec<u32> {
     let next = membership.layout.next.iter();
     next.flat_map(|next| &next.unsynced).map(|replica| replica.0.into()).collect()
 }
 
-fn layout(membership: &Membership) -> pb::Layout {
+fn encode_layout(membership: &Membership) -> pb::Layout {
     let regions = membership.layout.session_partitions().flat_map(BTreeMap::values);
     let serving: BTreeSet<ReplicaId> = regions.flatten().copied().collect();
     // A draining node stays in the list while the current layout still assigns it a partition.
-    let takes_calls = |node: &&Node| node.state == NodeState::Active || serving.contains(&node.replica);
+    let serves_requests = |node: &&Node| node.state == NodeState::Active || serving.contains(&node.replica);
     let replicas = |regions: &sojourn_model::placement::RegionReplicas| pb::PartitionReplicas {
         replica_ids: regions.values().flatten().map(|replica| replica.0.into()).collect(),
     };
     pb::Layout {
         version: membership.layout.version,
         partition_count: membership.layout.partition_count,
-        nodes: membership.nodes.values().filter(takes_calls).map(|node| member(node, membership)).collect(),
+        nodes: membership
+            .nodes
+            .values()
+            .filter(serves_requests)
+            .map(|node| encode_member(node, membership))
+            .collect(),
         partitions: membership.layout.session_partitions().map(replicas).collect(),
-        next_version: next_version(membership),
-        unsynced_replica_ids: unsynced(membership),
+        next_version: next_layout_version(membership),
+        unsynced_replica_ids: unsynced_replica_ids(membership),
         epoch: membership.epoch,
         replicas_per_region: membership.layout.replicas_per_region,
     }

@@ -4,15 +4,16 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use sojourn_base::status::REVOKE_REASON;
+use sojourn_base::status::REVOKE_REASON_KEY;
 use sojourn_membership::Membership;
 use sojourn_model::feed::{
-    KnownWrite, Verdict, WriteKind, additions, end_by_principal, explain, explain_ended, journal, sort,
+    KnownWrite, Verdict, WriteKind, counter_and_set_writes, end_by_principal, explain, explain_ended, sort,
+    writes_from_log,
 };
 use sojourn_model::session::{Dot, Liveness, ReplicaId, Session};
 use sojourn_proto::feed::v1 as pb;
 use sojourn_proto::feed::v1::explain_service_server::ExplainService;
-use sojourn_replication::{Poll, Unknown};
+use sojourn_replication::{LookupMiss, ReplicaPoll};
 use sojourn_service::coordinator::Target;
 use sojourn_service::service::Permit;
 use tonic::{Request, Response, Status};
@@ -23,18 +24,18 @@ use super::status::{Failure, Reason};
 use super::timeout;
 
 /// The implementation of the gRPC `ExplainService`.
-pub(super) struct Explanations {
+pub(super) struct ExplainServiceImpl {
     handler: Arc<Handler>,
 }
 
 /// The result of asking one replica for a session's record.
-enum Answer {
-    Holds(Bytes),
-    HoldsNothing,
-    None,
+enum ReplicaResponse {
+    Found(Bytes),
+    NotFound,
+    Unreachable,
 }
 
-impl Explanations {
+impl ExplainServiceImpl {
     #[must_use]
     pub(super) fn new(handler: Arc<Handler>) -> Self {
         Self { handler }
@@ -42,9 +43,9 @@ impl Explanations {
 
     async fn explain(&self, permit: &Permit<'_>, session_id: &str) -> Result<pb::ExplainResponse, Failure> {
         let handler = &self.handler;
-        let (target, answers) = handler.ask_for(permit, session_id).await?;
-        let unknown = handler.unknown(target, &answers);
-        let merged = handler.merged(&answers, &unknown)?;
+        let (target, responses) = handler.locate_and_fetch(permit, session_id).await?;
+        let not_found = handler.not_found_outcome(target, &responses);
+        let merged = handler.merge_replica_states(&responses, &not_found)?;
         // A session that has ended no longer stores its IDs, so the presented ID cannot be checked.
         if let Some(body) = merged.body().filter(|_| !merged.has_ended()) {
             let checked = handler
@@ -52,22 +53,22 @@ impl Explanations {
                 .check_id(&body.ids, target, handler.coordinator.engine.trusted_wall_ms()?)
                 .await;
             let is_denied = |failure: &Failure| failure.reason() == Reason::SessionNotFound;
-            checked.map_err(|failure| if is_denied(&failure) { unknown.into() } else { failure })?;
+            checked.map_err(|failure| if is_denied(&failure) { not_found.into() } else { failure })?;
         }
-        let (stands, end) = handler.stands_all_told(target, &merged).await?;
-        let mut writes = handler.writes(target, &merged).await;
-        writes.extend(end);
+        let (session_liveness, logout_write) = handler.effective_liveness(target, &merged).await?;
+        let mut writes = handler.write_history(target, &merged).await;
+        writes.extend(logout_write);
         let state = merged.encode();
         let membership = handler.coordinator.router.membership();
-        let compared = |(replica, answer): &(ReplicaId, Answer)| pb::ReplicaState {
+        let to_replica_state = |(replica, response): &(ReplicaId, ReplicaResponse)| pb::ReplicaState {
             replica_id: replica.0.into(),
-            name: named(&membership, *replica).0,
-            region: named(&membership, *replica).1,
-            comparison: match answer {
-                Answer::Holds(held) if *held == state => pb::Comparison::Equal,
-                Answer::Holds(_) => pb::Comparison::Behind,
-                Answer::HoldsNothing => pb::Comparison::Missing,
-                Answer::None => pb::Comparison::Unreachable,
+            name: node_name_and_region(&membership, *replica).0,
+            region: node_name_and_region(&membership, *replica).1,
+            comparison: match response {
+                ReplicaResponse::Found(replica_state) if *replica_state == state => pb::Comparison::Equal,
+                ReplicaResponse::Found(_) => pb::Comparison::Behind,
+                ReplicaResponse::NotFound => pb::Comparison::Missing,
+                ReplicaResponse::Unreachable => pb::Comparison::Unreachable,
             }
             .into(),
         };
@@ -77,9 +78,9 @@ impl Explanations {
             created_at_ms: merged.birth.created.wall_ms(),
             absolute_deadline_ms: merged.birth.absolute_deadline_ms,
             expires_at_ms: merged.expires_at_ms(),
-            liveness: liveness(stands).into(),
-            writes: writes.iter().map(|it| message(it, &membership)).collect(),
-            replicas: answers.iter().map(compared).collect(),
+            liveness: encode_liveness(session_liveness).into(),
+            writes: writes.iter().map(|it| encode_write(it, &membership)).collect(),
+            replicas: responses.iter().map(to_replica_state).collect(),
         })
     }
 }
@@ -87,7 +88,7 @@ impl Explanations {
 impl Handler {
     /// Returns a session's liveness, taking its principal's logouts and its namespace's policy into account.
     /// If a logout outside the session's record ended it, also returns that write.
-    async fn stands_all_told(
+    async fn effective_liveness(
         &self,
         target: Target,
         session: &Session,
@@ -97,106 +98,119 @@ impl Handler {
         if liveness != Liveness::Live {
             return Ok((liveness, None));
         }
-        let Some(denial) = self.coordinator.denial(target.key, &session.encode(), now_ms).await? else {
+        let Some(denial) = self.coordinator.find_denial(target.key, &session.encode(), now_ms).await? else {
             return Ok((liveness, None));
         };
-        Ok(match denial.failure(now_ms).fact(REVOKE_REASON) {
+        Ok(match denial.to_failure(now_ms).metadata_value(REVOKE_REASON_KEY) {
             Some(reason) => (Liveness::Revoked, Some(end_by_principal(reason))),
             None => (Liveness::Expired, None),
         })
     }
 
     /// Locates the session with this ID, and fetches its record from every replica.
-    async fn ask_for(
+    async fn locate_and_fetch(
         &self,
         permit: &Permit<'_>,
         id: &str,
-    ) -> Result<(Target, Vec<(ReplicaId, Answer)>), Failure> {
-        let mut first = None;
+    ) -> Result<(Target, Vec<(ReplicaId, ReplicaResponse)>), Failure> {
+        let mut first_candidate = None;
         // The session may have been created under any of the ID keys, so try each candidate.
-        for target in self.service.find(permit, id).await? {
-            let answers = self.ask_replicas(target).await;
-            if answers.iter().any(|(_, answer)| matches!(answer, Answer::Holds(_))) {
-                return Ok((target, answers));
+        for target in self.service.find_targets(permit, id).await? {
+            let responses = self.fetch_from_all_replicas(target).await;
+            if responses.iter().any(|(_, response)| matches!(response, ReplicaResponse::Found(_))) {
+                return Ok((target, responses));
             }
-            first.get_or_insert((target, answers));
+            first_candidate.get_or_insert((target, responses));
         }
-        first.ok_or_else(Failure::not_found)
+        first_candidate.ok_or_else(Failure::not_found)
     }
 
     /// Fetches a session's record from every replica, including this node. The results are sorted by replica
     /// ID.
-    async fn ask_replicas(&self, target: Target) -> Vec<(ReplicaId, Answer)> {
-        let mut answers = Vec::new();
-        if self.coordinator.router.is_here(target.partition) {
+    async fn fetch_from_all_replicas(&self, target: Target) -> Vec<(ReplicaId, ReplicaResponse)> {
+        let mut responses = Vec::new();
+        if self.coordinator.router.serves_partition(target.partition) {
             let record = self.coordinator.engine.read(target.key).await.ok().flatten();
-            let answer = record.map_or(Answer::HoldsNothing, |record| Answer::Holds(record.state));
-            answers.push((self.coordinator.router.own(), answer));
+            let response =
+                record.map_or(ReplicaResponse::NotFound, |record| ReplicaResponse::Found(record.state));
+            responses.push((self.coordinator.router.local_replica(), response));
         }
         for (replica, fetched) in self.replication.fetch_each(target.key).await {
-            let answer = match fetched {
-                Some(fetched) => fetched.state.map_or(Answer::HoldsNothing, Answer::Holds),
-                None => Answer::None,
+            let response = match fetched {
+                Some(fetched) => fetched.state.map_or(ReplicaResponse::NotFound, ReplicaResponse::Found),
+                None => ReplicaResponse::Unreachable,
             };
-            answers.push((replica, answer));
+            responses.push((replica, response));
         }
-        answers.sort_by_key(|(replica, _)| *replica);
-        answers
+        responses.sort_by_key(|(replica, _)| *replica);
+        responses
     }
 
     /// Reconstructs a session's write history from three sources: its merged state, its cached state from
     /// before it ended, and the superseded writes in this node's log.
-    async fn writes(&self, target: Target, session: &Session) -> Vec<KnownWrite> {
+    async fn write_history(&self, target: Target, session: &Session) -> Vec<KnownWrite> {
         let decode = |state: &Bytes| Session::decode(state, &self.coordinator.decode_limits).ok();
         let before = self.coordinator.engine.final_state(&target.key).as_ref().and_then(decode);
         let mut writes = match &before {
             Some(before) => explain_ended(session, before),
             None => explain(session),
         };
-        let entries = self.coordinator.engine.journal(target.key).await;
+        let entries = self.coordinator.engine.recent_entries_for_key(target.key).await;
         let entries: Vec<(Dot, Session)> =
             entries.iter().filter_map(|entry| Some((entry.dot(), decode(&entry.fragment)?))).collect();
-        writes.extend(journal(session, before.as_ref(), &entries, &writes));
-        writes.extend(additions(session, entries));
+        writes.extend(writes_from_log(session, before.as_ref(), &entries, &writes));
+        writes.extend(counter_and_set_writes(session, entries));
         sort(&mut writes);
         writes
     }
 
     /// Determines how to report a session that no replica returned, based on which replicas responded.
-    fn unknown(&self, target: Target, answers: &[(ReplicaId, Answer)]) -> Unknown {
+    fn not_found_outcome(&self, target: Target, responses: &[(ReplicaId, ReplicaResponse)]) -> LookupMiss {
         let membership = self.coordinator.router.membership();
-        let mut poll =
-            Poll::new(&membership.layout, target.partition, self.coordinator.router.own(), |_| true);
-        answers.iter().for_each(|(replica, answer)| poll.hear(*replica, !matches!(answer, Answer::None)));
-        poll.so_far()
+        let mut poll = ReplicaPoll::new(
+            &membership.layout,
+            target.partition,
+            self.coordinator.router.local_replica(),
+            |_| true,
+        );
+        responses.iter().for_each(|(replica, response)| {
+            poll.record_response(*replica, !matches!(response, ReplicaResponse::Unreachable))
+        });
+        poll.outcome_so_far()
     }
 
     /// Merges the states that the replicas returned. Fails if no replica has the session.
-    fn merged(&self, answers: &[(ReplicaId, Answer)], unknown: &Unknown) -> Result<Session, Failure> {
-        let held = answers.iter().filter_map(|(_, answer)| match answer {
-            Answer::Holds(state) => Some(state),
-            Answer::HoldsNothing | Answer::None => None,
+    fn merge_replica_states(
+        &self,
+        responses: &[(ReplicaId, ReplicaResponse)],
+        not_found: &LookupMiss,
+    ) -> Result<Session, Failure> {
+        let states = responses.iter().filter_map(|(_, response)| match response {
+            ReplicaResponse::Found(state) => Some(state),
+            ReplicaResponse::NotFound | ReplicaResponse::Unreachable => None,
         });
-        let merged = Session::merged(held, &self.coordinator.decode_limits)?;
-        let is_answered = answers.iter().any(|(_, answer)| !matches!(answer, Answer::None));
+        let merged = Session::merged(states, &self.coordinator.decode_limits)?;
+        let any_responded =
+            responses.iter().any(|(_, response)| !matches!(response, ReplicaResponse::Unreachable));
         merged.ok_or_else(|| {
-            if is_answered {
-                return unknown.clone().into();
+            if any_responded {
+                return not_found.clone().into();
             }
             Failure::new(Reason::NoReplica, "no replica of the session's partition is reachable")
         })
     }
 }
 
-fn named(membership: &Membership, replica: ReplicaId) -> (String, String) {
+fn node_name_and_region(membership: &Membership, replica: ReplicaId) -> (String, String) {
     let node = membership.nodes.get(&replica);
     node.map(|node| (node.name.clone(), node.region.clone())).unwrap_or_default()
 }
 
-fn message(write: &KnownWrite, membership: &Membership) -> pb::KnownWrite {
-    let (replica_name, region) = write.origin.map(|it| named(membership, it.replica)).unwrap_or_default();
+fn encode_write(write: &KnownWrite, membership: &Membership) -> pb::KnownWrite {
+    let (replica_name, region) =
+        write.origin.map(|it| node_name_and_region(membership, it.replica)).unwrap_or_default();
     pb::KnownWrite {
-        kind: kind(write.kind).into(),
+        kind: encode_write_kind(write.kind).into(),
         name: (*write.name).to_owned(),
         replica_id: write.origin.map_or(0, |origin| origin.replica.0.into()),
         replica_name,
@@ -204,13 +218,13 @@ fn message(write: &KnownWrite, membership: &Membership) -> pb::KnownWrite {
         incarnation: write.origin.map_or(0, |origin| origin.incarnation),
         seq: write.seq,
         at_ms: write.at_ms,
-        verdict: verdict(write.verdict).into(),
+        verdict: encode_verdict(write.verdict).into(),
         size: write.size,
         amount: write.amount,
     }
 }
 
-fn liveness(liveness: Liveness) -> pb::Liveness {
+fn encode_liveness(liveness: Liveness) -> pb::Liveness {
     match liveness {
         Liveness::Live => pb::Liveness::Live,
         Liveness::Partial => pb::Liveness::Partial,
@@ -219,7 +233,7 @@ fn liveness(liveness: Liveness) -> pb::Liveness {
     }
 }
 
-fn kind(kind: WriteKind) -> pb::WriteKind {
+fn encode_write_kind(kind: WriteKind) -> pb::WriteKind {
     match kind {
         WriteKind::Create => pb::WriteKind::Create,
         WriteKind::SetAttribute => pb::WriteKind::SetAttribute,
@@ -237,7 +251,7 @@ fn kind(kind: WriteKind) -> pb::WriteKind {
     }
 }
 
-fn verdict(verdict: Verdict) -> pb::Verdict {
+fn encode_verdict(verdict: Verdict) -> pb::Verdict {
     match verdict {
         Verdict::Holds => pb::Verdict::Holds,
         Verdict::HoldsHigherStamp => pb::Verdict::HoldsHigherStamp,
@@ -257,14 +271,14 @@ fn verdict(verdict: Verdict) -> pb::Verdict {
 }
 
 #[tonic::async_trait]
-impl ExplainService for Explanations {
+impl ExplainService for ExplainServiceImpl {
     async fn explain(
         &self,
         request: Request<pb::ExplainRequest>,
     ) -> Result<Response<pb::ExplainResponse>, Status> {
         let (metadata, extensions, message) = request.into_parts();
         let permit = message.permit(&self.handler.caller(&extensions)).map_err(Failure::into_status)?;
-        let timeout = timeout::timeout(&metadata)?;
+        let timeout = timeout::request_timeout(&metadata)?;
         let explained = self
             .handler
             .service

@@ -5,20 +5,20 @@ use std::sync::Arc;
 use futures::stream::{BoxStream, StreamExt, TryStreamExt};
 use sojourn_proto::session::v1::{PipelineRequest, PipelineResponse};
 use sojourn_replication::ForwardHandler;
-use sojourn_service::service::Origin;
+use sojourn_service::service::RequestSource;
 use tonic::Status;
 
-use super::ending::Endings;
 use super::handler::Handler;
-use super::pipeline::{Answers, Plain};
+use super::pipeline::{PipelineResponses, ProtoBatch};
+use super::stream_shutdown::StreamShutdown;
 
 /// Serves forwarded requests locally. A request is never forwarded a second time.
-pub(super) struct Forwarded {
+pub(super) struct ForwardedRequestHandler {
     pub(super) handler: Arc<Handler>,
-    pub(super) endings: Endings,
+    pub(super) stream_shutdown: StreamShutdown,
 }
 
-impl ForwardHandler for Forwarded {
+impl ForwardHandler for ForwardedRequestHandler {
     fn answer(
         &self,
         calls: BoxStream<'static, Result<PipelineRequest, Status>>,
@@ -29,21 +29,26 @@ impl ForwardHandler for Forwarded {
         let handler = self.handler.clone();
         let calls = calls.map_ok(move |mut message| {
             let calls = message.calls.iter_mut().filter_map(|call| call.call.as_mut());
-            calls.for_each(|call| handler.service.id_seal().open_call(call));
+            calls.for_each(|call| handler.service.id_cipher().decrypt_request(call));
             message
         });
-        let answers =
-            Answers::<_, Plain>::new(self.handler.clone(), Origin::Peer, caller, calls, &self.endings);
+        let responses = PipelineResponses::<_, ProtoBatch>::new(
+            self.handler.clone(),
+            RequestSource::Peer,
+            caller,
+            calls,
+            &self.stream_shutdown,
+        );
         // Encrypt the session IDs in the responses only if the forwarding node can decrypt them.
         if !opens_sealed_ids {
-            return answers.boxed();
+            return responses.boxed();
         }
         let handler = self.handler.clone();
-        let sealed = answers.map_ok(move |mut message| {
+        let encrypted = responses.map_ok(move |mut message| {
             let replies = message.replies.iter_mut().filter_map(|reply| reply.reply.as_mut());
-            replies.for_each(|reply| handler.service.id_seal().seal_reply(reply));
+            replies.for_each(|reply| handler.service.id_cipher().encrypt_reply(reply));
             message
         });
-        sealed.boxed()
+        encrypted.boxed()
     }
 }

@@ -11,12 +11,12 @@ use sojourn_proto::session::v1::pipeline_call::Call;
 use sojourn_proto::session::v1::pipeline_reply::Reply;
 use sojourn_replication::Replication;
 use sojourn_service::access::{Access, Caller};
-use sojourn_service::coordinator::{Coordinator, LiveRecord, Stop};
-use sojourn_service::service::{BatchRead, Origin, Permit, Request, Service, Wait};
+use sojourn_service::coordinator::{AttemptError, Coordinator, LiveRecord};
+use sojourn_service::service::{BatchRead, Permit, Request, RequestSource, Service, Wait};
 use tonic::Extensions;
 use tracing::Span;
 
-use super::convert::{self, Decoded};
+use super::convert::{self, DecodedRequest};
 
 /// The node components that all gRPC services share.
 pub(super) struct Handler {
@@ -35,16 +35,16 @@ pub(super) struct Handler {
 
 /// The result of a request's first, synchronous attempt.
 #[allow(clippy::large_enum_variant, reason = "it is matched at once, and a box would cost an allocation")]
-pub(super) enum Started<R> {
+pub(super) enum FirstAttempt<R> {
     /// A read that completed from memory, as encoded by the caller's `encode_read` function.
     Read(R),
-    Replied(Reply),
-    Waiting(Pending),
+    Completed(Reply),
+    Waiting(PendingRequest),
 }
 
 /// A request that could not complete synchronously.
 #[allow(clippy::large_enum_variant, reason = "it moves into a boxed future")]
-pub(super) enum Pending {
+pub(super) enum PendingRequest {
     Session(Request, Wait),
     Batch(BatchRead),
 }
@@ -69,46 +69,46 @@ impl Handler {
 
     /// Creates the tracing span for a request. The span joins the client's trace if `traceparent` identifies
     /// one.
-    pub(super) fn span(&self, method: Method, traceparent: &str) -> Span {
-        self.traces.of_call(method.name(), traceparent, &self.coordinator.env.rng)
+    pub(super) fn request_span(&self, method: Method, traceparent: &str) -> Span {
+        self.traces.request_span(method.name(), traceparent, &self.coordinator.env.rng)
     }
 
     /// Decodes a request and attempts it synchronously. `encode_read` encodes the result of a read that
     /// completes from memory.
-    pub(super) fn start<R>(
+    pub(super) fn start_request<R>(
         &self,
         permit: &Permit<'_>,
         call: Call,
-        origin: Origin,
-        show: impl FnOnce(LiveRecord<'_>, &[u8], &Key) -> Result<R, DecodeError>,
-    ) -> Started<R> {
-        let request = match convert::request(call, origin) {
-            Decoded::Session(request) => request,
-            Decoded::Batch(batch) => return Started::Waiting(Pending::Batch(batch)),
+        origin: RequestSource,
+        encode_read: impl FnOnce(LiveRecord<'_>, &[u8], &Key) -> Result<R, DecodeError>,
+    ) -> FirstAttempt<R> {
+        let request = match convert::decode_request(call, origin) {
+            DecodedRequest::Session(request) => request,
+            DecodedRequest::Batch(batch) => return FirstAttempt::Waiting(PendingRequest::Batch(batch)),
         };
-        match self.service.attempt(permit, &request, show) {
-            Ok(response) => convert::reply_with(response, Started::Read, Started::Replied),
-            Err(Stop::Failed(failure)) => Started::Replied(convert::error(failure)),
-            Err(Stop::Wait(wait)) => Started::Waiting(Pending::Session(request, wait)),
+        match self.service.attempt(permit, &request, encode_read) {
+            Ok(response) => convert::encode_reply_with(response, FirstAttempt::Read, FirstAttempt::Completed),
+            Err(AttemptError::Failed(failure)) => FirstAttempt::Completed(convert::error_reply(failure)),
+            Err(AttemptError::Wait(wait)) => FirstAttempt::Waiting(PendingRequest::Session(request, wait)),
         }
     }
 
     /// Completes a request that `start_request` could not complete synchronously.
-    pub(super) async fn finish(
+    pub(super) async fn finish_request(
         &self,
         permit: &Permit<'_>,
-        pending: Pending,
+        pending: PendingRequest,
         timeout: Option<Duration>,
     ) -> Reply {
         let reply = match pending {
-            Pending::Session(request, wait) => {
-                self.service.resume(permit, request, wait, timeout).await.map(convert::reply)
+            PendingRequest::Session(request, wait) => {
+                self.service.resume(permit, request, wait, timeout).await.map(convert::encode_reply)
             }
-            Pending::Batch(batch) => {
+            PendingRequest::Batch(batch) => {
                 let results = Box::pin(self.service.read_batch(permit, batch, timeout)).await;
-                results.map(|results| convert::batch_reply(results, self.message_bytes_max))
+                results.map(|results| convert::encode_batch_reply(results, self.message_bytes_max))
             }
         };
-        reply.unwrap_or_else(convert::error)
+        reply.unwrap_or_else(convert::error_reply)
     }
 }

@@ -14,17 +14,21 @@ use tonic_health::server::health_reporter;
 use super::handler::Handler;
 
 /// The interval between checks of the disk's health.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const DISK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Creates the gRPC health service, and spawns the task that updates it and `serving`.
 ///
 /// The node as a whole (the empty service name) and the session service are healthy only if the node is
 /// ready, its disk is writable, and it has caught up.
-pub(super) fn service(handler: &Handler, serving: &Arc<Readiness>) -> HealthServer<impl Health + use<>> {
+pub(super) fn start_health_service(
+    handler: &Handler,
+    serving: &Arc<Readiness>,
+) -> HealthServer<impl Health + use<>> {
     let (reporter, service) = health_reporter();
-    let (mut changes, engine, serving) =
-        (handler.coordinator.readiness.watch(), handler.coordinator.engine.clone(), serving.clone());
-    let follow = async move {
+    let mut changes = handler.coordinator.readiness.watch();
+    let engine = handler.coordinator.engine.clone();
+    let serving = serving.clone();
+    let task = async move {
         loop {
             let is_current = engine.is_current();
             let ready = *changes.borrow_and_update() && engine.health().is_ok() && is_current;
@@ -35,23 +39,23 @@ pub(super) fn service(handler: &Handler, serving: &Arc<Readiness>) -> HealthServ
             tokio::select! {
                 changed = changes.changed() => if changed.is_err() { return },
                 () = engine.wait_current(!is_current) => {}
-                () = tokio::time::sleep(LOOK_EVERY) => {}
+                () = tokio::time::sleep(DISK_CHECK_INTERVAL) => {}
             }
         }
     };
-    handler.coordinator.env.spawn.spawn("api.health", Box::pin(follow));
+    handler.coordinator.env.spawn.spawn("api.health", Box::pin(task));
     service
 }
 
 /// Adds server reflection for all of the node's services. Both `v1` and `v1alpha` are served, because many
 /// tools support only `v1alpha`.
-pub(super) fn reflected(routes: Routes) -> Routes {
-    let services = || {
+pub(super) fn add_reflection(routes: Routes) -> Routes {
+    let builder = || {
         tonic_reflection::server::Builder::configure()
             .register_encoded_file_descriptor_set(FILE_DESCRIPTOR_SET)
             .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
     };
-    match (services().build_v1(), services().build_v1alpha()) {
+    match (builder().build_v1(), builder().build_v1alpha()) {
         (Ok(v1), Ok(v1alpha)) => routes.add_service(v1).add_service(v1alpha),
         (Err(error), _) | (_, Err(error)) => {
             sojourn_base::error!(%error, "gRPC server reflection is unavailable");

@@ -6,20 +6,20 @@ use futures::stream::{self, Stream, StreamExt};
 
 /// The longest time that a stream may be idle. Proxies close a stream after 15 to 60 idle seconds, even if
 /// its connection has other traffic.
-const SILENCE_MAX: Duration = Duration::from_secs(10);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Passes `messages` through, and inserts the result of `make_keepalive` whenever the stream has been idle
 /// for `KEEPALIVE_INTERVAL`.
 pub(super) fn keep_alive<T>(
     messages: impl Stream<Item = T> + Send + 'static,
-    filler: impl Fn() -> T + Send + 'static,
+    make_keepalive: impl Fn() -> T + Send + 'static,
 ) -> impl Stream<Item = T> + Send + 'static {
-    stream::unfold((Box::pin(messages), filler), |(mut messages, filler)| async move {
-        let message = match tokio::time::timeout(SILENCE_MAX, messages.next()).await {
+    stream::unfold((Box::pin(messages), make_keepalive), |(mut messages, make_keepalive)| async move {
+        let message = match tokio::time::timeout(KEEPALIVE_INTERVAL, messages.next()).await {
             Ok(message) => message?,
-            Err(_) => filler(),
+            Err(_) => make_keepalive(),
         };
-        Some((message, (messages, filler)))
+        Some((message, (messages, make_keepalive)))
     })
 }
 
@@ -28,12 +28,12 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_silent_stream_is_filled_and_loses_nothing() {
-        let late = stream::once(async {
-            tokio::time::sleep(SILENCE_MAX * 5 / 2).await;
+    async fn idle_stream_gets_keepalives_without_losing_messages() {
+        let delayed = stream::once(async {
+            tokio::time::sleep(KEEPALIVE_INTERVAL * 5 / 2).await;
             "told"
         });
-        let heard: Vec<&str> = keep_alive(late, || "nothing new").collect().await;
-        assert_eq!(heard, ["nothing new", "nothing new", "told"]);
+        let received: Vec<&str> = keep_alive(delayed, || "nothing new").collect().await;
+        assert_eq!(received, ["nothing new", "nothing new", "told"]);
     }
 }

@@ -1,16 +1,13 @@
 //! The gRPC front end: decodes requests, obtains their permits, passes them to the request service, and encodes responses.
 
 mod access;
-mod census;
 mod cluster_service;
-mod condition;
 mod convert;
+mod diagnostics;
 mod directory;
-mod ending;
 mod explain;
 mod export;
 mod feed;
-mod figures;
 mod forwarded;
 mod handler;
 mod health;
@@ -18,18 +15,26 @@ mod keep_alive;
 mod metrics;
 mod node_changes;
 mod pipeline;
+mod record_counts;
 mod services;
 mod session_service;
 mod stalled;
+mod stats;
+mod stream_shutdown;
 mod timeout;
 mod token_endpoints;
 mod token_service;
 
-pub use ending::Endings;
 pub use metrics::Metrics;
 pub use services::{Api, ApiParts};
 pub use sojourn_replication::Broadcast;
+pub use stream_shutdown::StreamShutdown;
 pub use token_endpoints::Credentials;
-pub use token_endpoints::{TokenEndpoints, Unanswered};
+pub use token_endpoints::{TokenEndpointError, TokenEndpoints};
 
 pub use sojourn_base::status;
+
+// Former names of the items above.
+#[allow(deprecated, reason = "released paths keep working")]
+#[doc(hidden)]
+pub use {self::stream_shutdown::Endings, self::token_endpoints::Unanswered};

@@ -7,38 +7,39 @@ use sojourn_membership::{Change, ChangePlan, Membership, MembershipError, Node, 
 use sojourn_model::session::ReplicaId;
 use sojourn_proto::cluster::v1 as pb;
 
-use super::cluster_service::{Cluster, member};
+use super::cluster_service::{ClusterServiceImpl, encode_member};
 use super::status::{Failure, Reason};
 
 /// The part of a request's timeout that is reserved for the response, so that the client receives the error
 /// before it gives up. It also bounds the wait for a committed change to be applied locally.
-const ANSWER: Duration = Duration::from_millis(500);
+const RESPONSE_MARGIN: Duration = Duration::from_millis(500);
 
-impl Cluster {
+impl ClusterServiceImpl {
     /// Returns what the requested change would do, without applying it.
     pub(super) fn plan_change(&self, request: &pb::NodeChange) -> Result<pb::NodeChangePlan, Failure> {
         let membership = self.handler.coordinator.router.membership();
-        let nodes = subjects(&membership, request)?;
-        let changes = changes(&nodes, request)?;
-        let plan = self.planned(&membership, &changes)?;
+        let nodes = target_nodes(&membership, request)?;
+        let changes = to_membership_changes(&nodes, request)?;
+        let plan = self.compute_plan(&membership, &changes)?;
         let ids = |ids: &BTreeSet<ReplicaId>| ids.iter().map(|replica| replica.0.into()).collect();
-        let moved = |moved: &sojourn_model::placement::Move| pb::PartitionMove {
-            partition: moved.partition.0.into(),
-            gaining_replica_ids: ids(&moved.gaining),
-            leaving_replica_ids: ids(&moved.leaving),
+        let encode_move = |encode_move: &sojourn_model::placement::Move| pb::PartitionMove {
+            partition: encode_move.partition.0.into(),
+            gaining_replica_ids: ids(&encode_move.gaining),
+            leaving_replica_ids: ids(&encode_move.leaving),
         };
-        let region = |(region, (now, after)): (String, (usize, usize))| pb::RegionReplicas {
-            region,
-            replicas: u32::try_from(now).unwrap_or(u32::MAX),
-            replicas_after: u32::try_from(after).unwrap_or(u32::MAX),
-        };
+        let encode_region =
+            |(encode_region, (replicas_before, after)): (String, (usize, usize))| pb::RegionReplicas {
+                region: encode_region,
+                replicas: u32::try_from(replicas_before).unwrap_or(u32::MAX),
+                replicas_after: u32::try_from(after).unwrap_or(u32::MAX),
+            };
         Ok(pb::NodeChangePlan {
-            moves: plan.moves.iter().map(moved).collect(),
+            moves: plan.moves.iter().map(encode_move).collect(),
             lost_partitions: plan.lost.iter().map(|partition| partition.0.into()).collect(),
-            missing_entries: self.missing_of(&nodes),
+            missing_entries: self.count_missing_entries(&nodes),
             voter_replica_ids: ids(&plan.voters),
-            regions: plan.replicas.into_iter().map(region).collect(),
-            nodes: nodes.iter().map(|node| member(node, &membership)).collect(),
+            regions: plan.replicas.into_iter().map(encode_region).collect(),
+            nodes: nodes.iter().map(|node| encode_member(node, &membership)).collect(),
         })
     }
 
@@ -50,9 +51,9 @@ impl Cluster {
         timeout: Option<Duration>,
     ) -> Result<pb::ChangeNodesResponse, Failure> {
         let membership = self.handler.coordinator.router.membership();
-        let nodes = subjects(&membership, request)?;
-        let changes = changes(&nodes, request)?;
-        let plan = self.planned(&membership, &changes)?;
+        let nodes = target_nodes(&membership, request)?;
+        let changes = to_membership_changes(&nodes, request)?;
+        let plan = self.compute_plan(&membership, &changes)?;
         if !plan.lost.is_empty() && !request.accept_loss {
             let count = plan.lost.len();
             let message = format!(
@@ -62,51 +63,56 @@ impl Cluster {
             return Err(Failure::new(Reason::LastReplica, message).with("partitions", count));
         }
         let timeout = timeout.unwrap_or(self.members.propose_timeout());
-        let timeout = timeout.saturating_sub(ANSWER.min(timeout / 4)).min(self.members.propose_timeout());
-        let began = self.handler.coordinator.env.clock.monotonic();
+        let timeout =
+            timeout.saturating_sub(RESPONSE_MARGIN.min(timeout / 4)).min(self.members.propose_timeout());
+        let started_at = self.handler.coordinator.env.clock.monotonic();
         for change in &changes {
-            let spent = self.handler.coordinator.env.clock.monotonic().saturating_sub(began);
-            let made = self.members.propose_within(timeout.saturating_sub(spent), change).await;
-            made.map_err(|error| self.not_changed(&membership, error))?;
+            let elapsed = self.handler.coordinator.env.clock.monotonic().saturating_sub(started_at);
+            let result = self.members.propose_within(timeout.saturating_sub(elapsed), change).await;
+            result.map_err(|error| self.proposal_failure(&membership, error))?;
         }
         // The change is committed, but this node may apply it slightly later. Wait briefly, so that the
         // response reflects it.
         let mut watch = self.members.watch();
-        let is_heard = |now: &Membership| nodes.iter().all(|node| is_made(now, node, request));
-        let heard = watch.wait_for(|now| is_heard(now));
-        let now = match tokio::time::timeout(ANSWER, heard).await {
-            Ok(Ok(now)) => now.clone(),
+        let is_applied_locally =
+            |current: &Membership| nodes.iter().all(|node| is_change_applied(current, node, request));
+        let applied = watch.wait_for(|current| is_applied_locally(current));
+        let current = match tokio::time::timeout(RESPONSE_MARGIN, applied).await {
+            Ok(Ok(current)) => current.clone(),
             Ok(Err(_)) | Err(_) => self.members.current(),
         };
-        let nodes = nodes.iter().filter_map(|node| now.nodes.get(&node.replica));
+        let nodes = nodes.iter().filter_map(|node| current.nodes.get(&node.replica));
         Ok(pb::ChangeNodesResponse {
-            nodes: nodes.map(|node| member(node, &now)).collect(),
-            epoch: now.epoch,
+            nodes: nodes.map(|node| encode_member(node, &current)).collect(),
+            epoch: current.epoch,
         })
     }
 
-    fn planned(&self, membership: &Membership, changes: &[Change]) -> Result<ChangePlan, Failure> {
-        let reached = self.reached();
-        let plan = membership.plan(changes, self.members.voters_max(), |id| reached.contains(&id));
+    fn compute_plan(&self, membership: &Membership, changes: &[Change]) -> Result<ChangePlan, Failure> {
+        let reachable = self.reachable_nodes();
+        let plan = membership.plan(changes, self.members.voters_max(), |id| reachable.contains(&id));
         plan.map_err(Failure::from)
     }
 
     /// Returns this node and the peers to which it has a replication link.
-    fn reached(&self) -> BTreeSet<ReplicaId> {
-        let linked = self.handler.replication.peers().into_iter().filter(|peer| peer.connected);
-        linked.map(|peer| peer.replica).chain([self.handler.coordinator.router.own()]).collect()
+    fn reachable_nodes(&self) -> BTreeSet<ReplicaId> {
+        let connected_peers = self.handler.replication.peers().into_iter().filter(|peer| peer.connected);
+        connected_peers
+            .map(|peer| peer.replica)
+            .chain([self.handler.coordinator.router.local_replica()])
+            .collect()
     }
 
     /// Counts the writes from `nodes` that this node knows it is missing.
-    fn missing_of(&self, nodes: &[Node]) -> u64 {
+    fn count_missing_entries(&self, nodes: &[Node]) -> u64 {
         let gaps = self.handler.coordinator.engine.gaps().into_iter();
-        let of_nodes = gaps.filter(|gap| nodes.iter().any(|node| node.replica == gap.origin.replica));
-        of_nodes.map(|gap| gap.last - gap.first + 1).sum()
+        let matching_gaps = gaps.filter(|gap| nodes.iter().any(|node| node.replica == gap.origin.replica));
+        matching_gaps.map(|gap| gap.last - gap.first + 1).sum()
     }
 
     /// Converts a failed membership proposal to a client error. If Raft has no reachable leader, the error
     /// lists the unreachable voters and explains how to recover.
-    fn not_changed(&self, membership: &Membership, error: MembershipError) -> Failure {
+    fn proposal_failure(&self, membership: &Membership, error: MembershipError) -> Failure {
         let detail = match error {
             MembershipError::NoLeader { detail } => detail,
             // This node may still consider a voter that has just failed to be the leader, so treat this like
@@ -114,55 +120,57 @@ impl Cluster {
             MembershipError::Unreachable { .. } => error.to_string(),
             _ => return error.into(),
         };
-        let reached = self.reached();
-        let silent = membership.voters.iter().filter(|voter| !reached.contains(voter));
-        let silent: Vec<&str> =
-            silent.filter_map(|voter| membership.nodes.get(voter)).map(|node| node.name.as_str()).collect();
+        let reached = self.reachable_nodes();
+        let unreachable_voters = membership.voters.iter().filter(|voter| !reached.contains(voter));
+        let unreachable_voters: Vec<&str> = unreachable_voters
+            .filter_map(|voter| membership.nodes.get(voter))
+            .map(|node| node.name.as_str())
+            .collect();
         let voters = membership.voters.len();
         let message = format!(
             "cannot change the membership: {detail}. {} of {voters} Raft voters are unreachable from this \
              node: {}. The cluster continues to serve sessions. Restore a majority of the voters. If they \
              are permanently lost, stop one of the surviving nodes and run `sojournd --config FILE \
              --recover-majority --lost NODES` on it, which also removes the lost nodes",
-            silent.len(),
-            if silent.is_empty() {
+            unreachable_voters.len(),
+            if unreachable_voters.is_empty() {
                 "a leader election may be in progress, so try again".to_owned()
             } else {
-                silent.join(", ")
+                unreachable_voters.join(", ")
             },
         );
-        Failure::new(Reason::NoMajority, message).with("silent", silent.join(","))
+        Failure::new(Reason::NoMajority, message).with("silent", unreachable_voters.join(","))
     }
 }
 
 /// Returns the nodes that a request selects, either by name or by region.
-fn subjects(membership: &Membership, request: &pb::NodeChange) -> Result<Vec<Node>, Failure> {
-    let living = || membership.nodes.values().filter(|node| node.state != NodeState::Removed);
+fn target_nodes(membership: &Membership, request: &pb::NodeChange) -> Result<Vec<Node>, Failure> {
+    let current_members = || membership.nodes.values().filter(|node| node.state != NodeState::Removed);
     let known = |names: BTreeSet<&str>| names.into_iter().collect::<Vec<_>>().join(", ");
     let unknown = |message: String, known: String| {
         Err(Failure::new(Reason::UnknownNode, format!("{message}; choose one of: {known}"))
             .with("known", known))
     };
     match (request.node.as_str(), request.region.as_str()) {
-        ("", "") => Err(Failure::field("node", "a node name unless region is set")),
+        ("", "") => Err(Failure::invalid_field("node", "a node name unless region is set")),
         ("", region) => {
-            let nodes: Vec<Node> = living().filter(|node| node.region == region).cloned().collect();
+            let nodes: Vec<Node> = current_members().filter(|node| node.region == region).cloned().collect();
             if nodes.is_empty() {
-                let known = known(living().map(|node| node.region.as_str()).collect());
+                let known = known(current_members().map(|node| node.region.as_str()).collect());
                 return unknown(format!("region {region:?} has no nodes"), known);
             }
             Ok(nodes)
         }
         (name, "") => {
-            let is_meant = |node: &&Node| {
+            let is_selected = |node: &&Node| {
                 node.name == name
                     && (request.replica_id == 0 || request.replica_id == u32::from(node.replica.0))
             };
-            if let Some(node) = living().find(is_meant) {
+            if let Some(node) = current_members().find(is_selected) {
                 return Ok(vec![node.clone()]);
             }
             // Removing a node that is already removed succeeds, so that the request can be retried.
-            let mut removed = membership.nodes.values().filter(is_meant);
+            let mut removed = membership.nodes.values().filter(is_selected);
             if request.action() == pb::NodeAction::Remove
                 && let Some(node) = removed.next_back()
             {
@@ -170,17 +178,18 @@ fn subjects(membership: &Membership, request: &pb::NodeChange) -> Result<Vec<Nod
             }
             unknown(
                 format!("there is no node named {name:?}"),
-                known(living().map(|node| node.name.as_str()).collect()),
+                known(current_members().map(|node| node.name.as_str()).collect()),
             )
         }
-        _ => Err(Failure::field("region", "empty if node is set")),
+        _ => Err(Failure::invalid_field("region", "empty if node is set")),
     }
 }
 
-fn changes(nodes: &[Node], request: &pb::NodeChange) -> Result<Vec<Change>, Failure> {
-    let (action, weight) = (request.action(), request.weight);
+fn to_membership_changes(nodes: &[Node], request: &pb::NodeChange) -> Result<Vec<Change>, Failure> {
+    let action = request.action();
+    let weight = request.weight;
     if (weight > 0) != (action == pb::NodeAction::Reweight) {
-        return Err(Failure::field(
+        return Err(Failure::invalid_field(
             "weight",
             "1 to 1000 for NODE_ACTION_REWEIGHT, and 0 for any other action",
         ));
@@ -195,7 +204,7 @@ fn changes(nodes: &[Node], request: &pb::NodeChange) -> Result<Vec<Change>, Fail
                 return Ok(Change::SetAddress { replica, address: node.address.clone(), weight });
             }
             pb::NodeAction::Unspecified => {
-                return Err(Failure::field("action", "an action other than NODE_ACTION_UNSPECIFIED"));
+                return Err(Failure::invalid_field("action", "an action other than NODE_ACTION_UNSPECIFIED"));
             }
         };
         Ok(Change::SetState { replica, state })
@@ -203,8 +212,8 @@ fn changes(nodes: &[Node], request: &pb::NodeChange) -> Result<Vec<Change>, Fail
     nodes.iter().map(change).collect()
 }
 
-fn is_made(now: &Membership, node: &Node, request: &pb::NodeChange) -> bool {
-    let Some(node) = now.nodes.get(&node.replica) else { return false };
+fn is_change_applied(membership: &Membership, node: &Node, request: &pb::NodeChange) -> bool {
+    let Some(node) = membership.nodes.get(&node.replica) else { return false };
     match request.action() {
         pb::NodeAction::Drain => node.state == NodeState::Draining,
         pb::NodeAction::Return => node.state == NodeState::Active,

@@ -7,9 +7,9 @@ use sojourn_base::env::Environment;
 use sojourn_base::security::{IdKeys, NodeTls, Passwords};
 use sojourn_base::telemetry::{Counters, Logs, Readiness, Traces};
 use sojourn_config::{Config, KeyFiles};
-use sojourn_membership::{Members, MembershipWatch};
+use sojourn_membership::{MembershipHandle, MembershipWatch};
 use sojourn_model::session::ReplicaId;
-use sojourn_model::tokens::Tokens;
+use sojourn_model::tokens::TokenIssuer;
 use sojourn_proto::cluster::v1::DiskKey;
 use sojourn_proto::cluster::v1::cluster_service_server::ClusterServiceServer;
 use sojourn_proto::directory::v1::directory_service_server::DirectoryServiceServer;
@@ -25,20 +25,20 @@ use sojourn_storage::engine::Engine;
 use sojourn_storage::store::Store;
 use tonic::service::Routes;
 
-use super::cluster_service::{Cluster, KeysInUse};
-use super::directory::Directory;
-use super::ending::Endings;
-use super::explain::Explanations;
-use super::export::Exports;
-use super::feed::Feeds;
-use super::forwarded::Forwarded;
+use super::cluster_service::{ClusterServiceImpl, KeysInUse};
+use super::directory::DirectoryServiceImpl;
+use super::explain::ExplainServiceImpl;
+use super::export::ExportServiceImpl;
+use super::feed::FeedServiceImpl;
+use super::forwarded::ForwardedRequestHandler;
 use super::handler::Handler;
 use super::health;
 use super::metrics::Metrics;
 use super::pipeline::PipelineService;
-use super::session_service::Sessions;
+use super::session_service::SessionServiceImpl;
+use super::stream_shutdown::StreamShutdown;
 use super::token_endpoints::TokenEndpoints;
-use super::token_service::TokenCalls;
+use super::token_service::TokenServiceImpl;
 
 /// The dependencies for constructing an `Api`.
 pub struct ApiParts<'a> {
@@ -49,7 +49,7 @@ pub struct ApiParts<'a> {
     /// A watch on the cluster membership and the partition layout.
     pub membership: MembershipWatch,
     /// The handle for proposing membership changes.
-    pub members: Members,
+    pub members: MembershipHandle,
     /// This node's replica ID.
     pub replica: ReplicaId,
     /// The on-disk store. The API uses it only to report disk usage and compactions.
@@ -63,7 +63,7 @@ pub struct ApiParts<'a> {
     /// Set by the health service to whether the node is ready, has caught up and can write to its disk.
     pub serving: Arc<Readiness>,
     /// The signals that close streams during shutdown.
-    pub endings: Endings,
+    pub endings: StreamShutdown,
     /// The secret for [`crate::session::Key::global`], derived from the cluster key.
     pub key_secret: [u8; 32],
     /// The keys that are used to hash session IDs.
@@ -79,20 +79,20 @@ pub struct ApiParts<'a> {
     /// The access control state, which authorizes clients.
     pub access: Arc<Access>,
     /// The signer and verifier of access tokens.
-    pub tokens: Arc<Tokens>,
+    pub tokens: Arc<TokenIssuer>,
 }
 
 /// A node's gRPC API, from which its services, metrics and token endpoints are created.
 pub struct Api {
     handler: Arc<Handler>,
-    members: Members,
+    members: MembershipHandle,
     store: Arc<dyn Store>,
-    endings: Endings,
+    stream_shutdown: StreamShutdown,
     serving: Arc<Readiness>,
     tls: NodeTls,
     logs: Option<Arc<Logs>>,
-    tokens: Arc<Tokens>,
-    keys: KeysInUse,
+    tokens: Arc<TokenIssuer>,
+    keys_in_use: KeysInUse,
 }
 
 impl Api {
@@ -143,13 +143,13 @@ impl Api {
             handler,
             members: parts.members,
             store: parts.store,
-            endings: parts.endings,
+            stream_shutdown: parts.endings,
             serving: parts.serving,
             tls: parts.tls,
             logs: parts.logs,
             tokens: parts.tokens,
-            keys: KeysInUse {
-                disk_key: disk_key(&parts.config.keys),
+            keys_in_use: KeysInUse {
+                disk_key: disk_key_kind(&parts.config.keys),
                 id_key_fingerprints: parts.id_keys.fingerprints(),
             },
         }
@@ -157,19 +157,21 @@ impl Api {
 
     /// Waits until no request is in flight. Call this after marking the node not ready, so that new requests
     /// are rejected.
-    pub async fn idle(&self) {
-        self.handler.coordinator.idle().await;
+    pub async fn wait_until_idle(&self) {
+        self.handler.coordinator.wait_until_idle().await;
     }
 
     /// Waits until all request streams have closed, which they do once the node starts to shut down.
-    pub async fn streams_ended(&self) {
-        self.endings.all().await;
+    pub async fn wait_for_streams_to_close(&self) {
+        self.stream_shutdown.wait_for_streams().await;
     }
 
     /// Returns the source of the node's Prometheus metrics.
     #[must_use]
     pub fn metrics(&self) -> Metrics {
-        let (handler, store, tls) = (self.handler.clone(), self.store.clone(), self.tls.clone());
+        let handler = self.handler.clone();
+        let store = self.store.clone();
+        let tls = self.tls.clone();
         Metrics { handler, store, tls }
     }
 
@@ -181,23 +183,29 @@ impl Api {
 
     /// Returns the handler for requests that other nodes forward to this node.
     #[must_use]
-    pub fn forwarded(&self) -> Arc<dyn ForwardHandler> {
-        Arc::new(Forwarded { handler: self.handler.clone(), endings: self.endings.clone() })
+    pub fn forward_handler(&self) -> Arc<dyn ForwardHandler> {
+        Arc::new(ForwardedRequestHandler {
+            handler: self.handler.clone(),
+            stream_shutdown: self.stream_shutdown.clone(),
+        })
     }
 
     /// Returns the cluster and explain services, which the console calls in-process.
     #[must_use]
-    pub fn operations(&self) -> Routes {
+    pub fn console_routes(&self) -> Routes {
         Routes::new(self.cluster_service())
-            .add_service(ExplainServiceServer::new(Explanations::new(self.handler.clone())))
+            .add_service(ExplainServiceServer::new(ExplainServiceImpl::new(self.handler.clone())))
     }
 
-    fn cluster_service(&self) -> ClusterServiceServer<Cluster> {
-        let (members, store) = (self.members.clone(), self.store.clone());
-        let (tls, logs) = (self.tls.clone(), self.logs.clone());
-        let (stopping, keys) = (self.endings.stopping.clone(), self.keys.clone());
+    fn cluster_service(&self) -> ClusterServiceServer<ClusterServiceImpl> {
+        let members = self.members.clone();
+        let store = self.store.clone();
+        let tls = self.tls.clone();
+        let logs = self.logs.clone();
+        let stopping = self.stream_shutdown.stopping.clone();
+        let keys = self.keys_in_use.clone();
         let handler = self.handler.clone();
-        ClusterServiceServer::new(Cluster::new(handler, members, store, tls, logs, stopping, keys))
+        ClusterServiceServer::new(ClusterServiceImpl::new(handler, members, store, tls, logs, stopping, keys))
     }
 
     /// Creates the HTTP endpoints for token introspection and revocation. `passwords` authenticates their
@@ -210,27 +218,30 @@ impl Api {
     /// Returns all client-facing services for the node's gRPC port, and starts the health reporting task.
     #[must_use]
     pub fn routes(&self) -> Routes {
-        let (bytes_max, stopping) = (self.handler.message_bytes_max, &self.endings.stopping);
-        let sessions = Sessions::new(self.handler.clone(), self.endings.clone());
+        let bytes_max = self.handler.message_bytes_max;
+        let stopping = &self.stream_shutdown.stopping;
+        let sessions = SessionServiceImpl::new(self.handler.clone(), self.stream_shutdown.clone());
         let sessions = PipelineService::new(sessions, bytes_max);
         let cluster =
             self.cluster_service().max_decoding_message_size(bytes_max).max_encoding_message_size(bytes_max);
-        let directory = DirectoryServiceServer::new(Directory::new(self.handler.clone()))
+        let directory = DirectoryServiceServer::new(DirectoryServiceImpl::new(self.handler.clone()))
             .max_decoding_message_size(bytes_max)
             .max_encoding_message_size(bytes_max);
-        let feeds = FeedServiceServer::new(Feeds::new(self.handler.clone(), stopping.clone()))
+        let feeds = FeedServiceServer::new(FeedServiceImpl::new(self.handler.clone(), stopping.clone()))
             .max_decoding_message_size(bytes_max)
             .max_encoding_message_size(bytes_max);
-        let explanations = ExplainServiceServer::new(Explanations::new(self.handler.clone()))
+        let explanations = ExplainServiceServer::new(ExplainServiceImpl::new(self.handler.clone()))
             .max_decoding_message_size(bytes_max)
             .max_encoding_message_size(bytes_max);
-        let exports = ExportServiceServer::new(Exports::new(self.handler.clone(), stopping.clone()))
-            .max_decoding_message_size(bytes_max)
-            .max_encoding_message_size(bytes_max);
-        let tokens = TokenServiceServer::new(TokenCalls::new(self.handler.clone(), self.tokens.clone()))
-            .max_decoding_message_size(bytes_max)
-            .max_encoding_message_size(bytes_max);
-        let health = health::service(&self.handler, &self.serving);
+        let exports =
+            ExportServiceServer::new(ExportServiceImpl::new(self.handler.clone(), stopping.clone()))
+                .max_decoding_message_size(bytes_max)
+                .max_encoding_message_size(bytes_max);
+        let tokens =
+            TokenServiceServer::new(TokenServiceImpl::new(self.handler.clone(), self.tokens.clone()))
+                .max_decoding_message_size(bytes_max)
+                .max_encoding_message_size(bytes_max);
+        let health = health::start_health_service(&self.handler, &self.serving);
         let routes = Routes::new(sessions)
             .add_service(cluster)
             .add_service(directory)
@@ -239,17 +250,43 @@ impl Api {
             .add_service(exports)
             .add_service(tokens)
             .add_service(health);
-        health::reflected(routes)
+        health::add_reflection(routes)
     }
 }
 
 /// Returns which key encrypts the disk. The configuration is enough to determine this, because the node does
 /// not start with the wrong key.
-fn disk_key(keys: &KeyFiles) -> DiskKey {
-    let is_named = |file: &Path| !file.as_os_str().is_empty();
-    match (is_named(&keys.disk_key_file), is_named(&keys.previous_disk_key_file)) {
+fn disk_key_kind(keys: &KeyFiles) -> DiskKey {
+    let is_set = |file: &Path| !file.as_os_str().is_empty();
+    match (is_set(&keys.disk_key_file), is_set(&keys.previous_disk_key_file)) {
         (false, _) => DiskKey::Cluster,
         (true, false) => DiskKey::Own,
         (true, true) => DiskKey::OwnAndPrevious,
+    }
+}
+
+impl Api {
+    #[deprecated(note = "renamed to `wait_until_idle`")]
+    #[doc(hidden)]
+    pub async fn idle(&self) {
+        self.wait_until_idle().await
+    }
+
+    #[deprecated(note = "renamed to `wait_for_streams_to_close`")]
+    #[doc(hidden)]
+    pub async fn streams_ended(&self) {
+        self.wait_for_streams_to_close().await
+    }
+
+    #[deprecated(note = "renamed to `forward_handler`")]
+    #[doc(hidden)]
+    pub fn forwarded(&self) -> Arc<dyn ForwardHandler> {
+        self.forward_handler()
+    }
+
+    #[deprecated(note = "renamed to `console_routes`")]
+    #[doc(hidden)]
+    pub fn operations(&self) -> Routes {
+        self.console_routes()
     }
 }

@@ -9,68 +9,81 @@ use sojourn_proto::session::v1::pipeline_call::Call;
 use sojourn_proto::session::v1::pipeline_reply::Reply;
 use sojourn_proto::session::v1::session_service_server::SessionService;
 use sojourn_service::access::Caller;
-use sojourn_service::coordinator::{LiveRecord, ReadAnswer};
-use sojourn_service::service::Origin;
+use sojourn_service::coordinator::{LiveRecord, ReadResult};
+use sojourn_service::service::RequestSource;
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status, Streaming};
 use tracing::Instrument;
 
 use super::convert;
-use super::ending::Endings;
-use super::handler::{Handler, Started};
-use super::pipeline::{Answers, Plain, Replies};
+use super::handler::{FirstAttempt, Handler};
+use super::pipeline::{PipelineResponses, ProtoBatch, ResponseBatch};
 use super::status::{self, Failure, Reason};
-use super::timeout::timeout;
+use super::stream_shutdown::StreamShutdown;
+use super::timeout::request_timeout;
 
 /// The implementation of the gRPC `SessionService`.
 #[derive(Clone)]
-pub(super) struct Sessions {
+pub(super) struct SessionServiceImpl {
     handler: Arc<Handler>,
-    endings: Endings,
+    stream_shutdown: StreamShutdown,
 }
 
-impl Sessions {
+impl SessionServiceImpl {
     #[must_use]
-    pub(super) fn new(handler: Arc<Handler>, endings: Endings) -> Self {
-        Self { handler, endings }
+    pub(super) fn new(handler: Arc<Handler>, stream_shutdown: StreamShutdown) -> Self {
+        Self { handler, stream_shutdown }
     }
 
     /// Serves a `Pipeline` request stream. `R` determines how the responses are encoded.
-    pub(super) fn answers<R: Replies>(
+    pub(super) fn serve_pipeline<R: ResponseBatch>(
         &self,
         request: Request<Streaming<pb::PipelineRequest>>,
-    ) -> Response<Answers<Streaming<pb::PipelineRequest>, R>> {
+    ) -> Response<PipelineResponses<Streaming<pb::PipelineRequest>, R>> {
         let caller = self.handler.caller(request.extensions());
         let meter = request.extensions().get().cloned();
-        let (handler, calls) = (self.handler.clone(), request.into_inner());
-        let mut answers = Answers::new(handler, Origin::Client, caller, calls, &self.endings);
-        answers.meter = meter;
-        let mut response = Response::new(answers);
+        let handler = self.handler.clone();
+        let requests = request.into_inner();
+        let mut responses =
+            PipelineResponses::new(handler, RequestSource::Client, caller, requests, &self.stream_shutdown);
+        responses.meter = meter;
+        let mut response = Response::new(responses);
         let incarnation = self.handler.coordinator.engine.origin().incarnation;
         response.metadata_mut().insert(metadata::INCARNATION, incarnation.into());
         response
     }
 
-    async fn answer(&self, metadata: &MetadataMap, caller: &Caller, mut call: Call) -> Result<Reply, Status> {
-        let timeout = timeout(metadata)?;
+    async fn serve_unary(
+        &self,
+        metadata: &MetadataMap,
+        caller: &Caller,
+        mut call: Call,
+    ) -> Result<Reply, Status> {
+        let timeout = request_timeout(metadata)?;
         let traceparent = metadata.get("traceparent").and_then(|value| value.to_str().ok());
         let handler = &self.handler;
-        let (method, namespace) = convert::take_scope(&mut call);
-        let span = handler.span(method, traceparent.unwrap_or_default());
-        let permit = span.in_scope(|| handler.service.permit(caller, method, &namespace));
+        let (method, namespace) = convert::take_method_and_namespace(&mut call);
+        let span = handler.request_span(method, traceparent.unwrap_or_default());
+        let permit = span.in_scope(|| handler.service.acquire_permit(caller, method, &namespace));
         let permit = permit.map_err(Failure::into_status)?;
-        let show = |record: LiveRecord<'_>, token: &[u8], key: &Key| {
-            Ok(convert::read_answer(ReadAnswer::of(record, token)?, key, handler.replica_id()))
+        let encode_read = |record: LiveRecord<'_>, token: &[u8], key: &Key| {
+            Ok(convert::encode_get_response(
+                ReadResult::from_record(record, token)?,
+                key,
+                handler.replica_id(),
+            ))
         };
-        let reply = match span.in_scope(|| handler.start(&permit, call, Origin::Client, show)) {
-            Started::Read(response) => Reply::Get(response),
-            Started::Replied(reply) => reply,
-            Started::Waiting(pending) => {
-                Box::pin(handler.finish(&permit, pending, timeout).instrument(span)).await
+        let reply = match span
+            .in_scope(|| handler.start_request(&permit, call, RequestSource::Client, encode_read))
+        {
+            FirstAttempt::Read(response) => Reply::Get(response),
+            FirstAttempt::Completed(reply) => reply,
+            FirstAttempt::Waiting(pending) => {
+                Box::pin(handler.finish_request(&permit, pending, timeout).instrument(span)).await
             }
         };
         match reply {
-            Reply::Error(error) => Err(status::status(error)),
+            Reply::Error(error) => Err(status::to_grpc_status(error)),
             reply => Ok(reply),
         }
     }
@@ -80,8 +93,8 @@ impl Sessions {
 macro_rules! unary {
     ($($method:ident: $request:ident -> $response:ident as $variant:ident;)*) => {
         #[tonic::async_trait]
-        impl SessionService for Sessions {
-            type PipelineStream = Answers<Streaming<pb::PipelineRequest>, Plain>;
+        impl SessionService for SessionServiceImpl {
+            type PipelineStream = PipelineResponses<Streaming<pb::PipelineRequest>, ProtoBatch>;
 
             $(async fn $method(
                 &self,
@@ -89,7 +102,7 @@ macro_rules! unary {
             ) -> Result<Response<pb::$response>, Status> {
                 let (metadata, extensions, message) = request.into_parts();
                 let caller = self.handler.caller(&extensions);
-                match self.answer(&metadata, &caller, Call::$variant(message)).await? {
+                match self.serve_unary(&metadata, &caller, Call::$variant(message)).await? {
                     Reply::$variant(response) => Ok(Response::new(response)),
                     _ => Err(Failure::new(Reason::Internal, "unexpected response type").into_status()),
                 }
@@ -99,7 +112,7 @@ macro_rules! unary {
                 &self,
                 request: Request<Streaming<pb::PipelineRequest>>,
             ) -> Result<Response<Self::PipelineStream>, Status> {
-                Ok(self.answers(request))
+                Ok(self.serve_pipeline(request))
             }
         }
     };

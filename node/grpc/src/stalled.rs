@@ -15,52 +15,55 @@ use super::status::{Failure, Reason};
 
 /// How long a client may go without reading, for example while a person pages through events. A stream that
 /// produces no messages for this long would be closed too.
-const STALL_MAX: Duration = Duration::from_secs(300);
+const STALL_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// A stream that is shared between its reader and the task that detects a stall.
-struct Held<T> {
+struct MonitoredStream<T> {
     /// The underlying stream, or `None` once it has been dropped because the reader stalled.
     messages: Mutex<Option<BoxStream<'static, Result<T, Status>>>>,
-    looks: AtomicU64,
+    poll_count: AtomicU64,
 }
 
 /// Wraps `messages` so that the stream and its resources are dropped if the reader stalls. If the reader
 /// resumes later, it receives one error and then the stream ends.
-pub(super) fn unless_stalled<T: Send + 'static>(
+pub(super) fn with_stall_timeout<T: Send + 'static>(
     messages: impl Stream<Item = Result<T, Status>> + Send + 'static,
     spawn: &dyn Spawn,
 ) -> impl Stream<Item = Result<T, Status>> + Send + 'static {
-    let held = Arc::new(Held { messages: Mutex::new(Some(Box::pin(messages))), looks: AtomicU64::new(0) });
+    let monitored = Arc::new(MonitoredStream {
+        messages: Mutex::new(Some(Box::pin(messages))),
+        poll_count: AtomicU64::new(0),
+    });
     // A stalled reader does not poll, so a separate task must detect the stall. The task holds a weak
     // reference, so it does not keep a finished stream alive.
-    let watched = Arc::downgrade(&held);
-    let watch = async move {
-        let mut looks = 0;
+    let weak_monitored = Arc::downgrade(&monitored);
+    let watchdog = async move {
+        let mut previous_polls = 0;
         loop {
-            tokio::time::sleep(STALL_MAX).await;
-            let Some(held) = watched.upgrade() else { return };
-            let looks_by_now = held.looks.load(Ordering::Relaxed);
-            if looks_by_now == looks {
-                let stalled = held.messages.lock().take();
+            tokio::time::sleep(STALL_TIMEOUT).await;
+            let Some(monitored) = weak_monitored.upgrade() else { return };
+            let current_polls = monitored.poll_count.load(Ordering::Relaxed);
+            if current_polls == previous_polls {
+                let stalled = monitored.messages.lock().take();
                 drop(stalled);
                 return;
             }
-            looks = looks_by_now;
+            previous_polls = current_polls;
         }
     };
-    spawn.spawn("api.stalled", Box::pin(watch));
-    let mut is_told = false;
+    spawn.spawn("api.stalled", Box::pin(watchdog));
+    let mut has_reported_stall = false;
     stream::poll_fn(move |cx| {
-        held.looks.fetch_add(1, Ordering::Relaxed);
-        if let Some(messages) = held.messages.lock().as_mut() {
+        monitored.poll_count.fetch_add(1, Ordering::Relaxed);
+        if let Some(messages) = monitored.messages.lock().as_mut() {
             return messages.as_mut().poll_next(cx);
         }
         let message = format!(
             "the stream was closed to make room for others because the client read nothing for {} s",
-            STALL_MAX.as_secs()
+            STALL_TIMEOUT.as_secs()
         );
         let stalled = Err(Failure::new(Reason::TimedOut, message).into_status());
-        Poll::Ready((!std::mem::replace(&mut is_told, true)).then_some(stalled))
+        Poll::Ready((!std::mem::replace(&mut has_reported_stall, true)).then_some(stalled))
     })
 }
 
@@ -73,22 +76,22 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_reader_that_stalls_gives_its_place_back() {
-        let places = Arc::new(Semaphore::new(1));
-        let place = places.clone().try_acquire_owned().unwrap();
+    async fn stalled_reader_releases_its_slot() {
+        let slots = Arc::new(Semaphore::new(1));
+        let slot = slots.clone().try_acquire_owned().unwrap();
         let messages = stream::repeat_with(move || {
-            let _held = &place;
+            let _held = &slot;
             Ok(1)
         });
-        let mut read = Box::pin(unless_stalled(messages, &TokioSpawn));
+        let mut reader = Box::pin(with_stall_timeout(messages, &TokioSpawn));
         for _ in 0..10 {
-            tokio::time::sleep(STALL_MAX / 2).await;
-            assert_eq!(read.next().await.unwrap().unwrap(), 1);
+            tokio::time::sleep(STALL_TIMEOUT / 2).await;
+            assert_eq!(reader.next().await.unwrap().unwrap(), 1);
         }
-        assert_eq!(places.available_permits(), 0, "who reads slowly keeps it");
-        tokio::time::sleep(3 * STALL_MAX).await;
-        assert_eq!(places.available_permits(), 1);
-        assert!(read.next().await.unwrap().unwrap_err().message().contains("read nothing"));
-        assert!(read.next().await.is_none());
+        assert_eq!(slots.available_permits(), 0, "who reads slowly keeps it");
+        tokio::time::sleep(3 * STALL_TIMEOUT).await;
+        assert_eq!(slots.available_permits(), 1);
+        assert!(reader.next().await.unwrap().unwrap_err().message().contains("read nothing"));
+        assert!(reader.next().await.is_none());
     }
 }

@@ -7,11 +7,11 @@ use tonic::Status;
 use tonic::metadata::MetadataMap;
 
 /// Returns the timeout that the client sent, if any. Fails if the header is malformed.
-pub(super) fn timeout(metadata: &MetadataMap) -> Result<Option<Duration>, Status> {
+pub(super) fn request_timeout(metadata: &MetadataMap) -> Result<Option<Duration>, Status> {
     let Some(header) = metadata.get("grpc-timeout") else { return Ok(None) };
     let parsed = header.to_str().ok().and_then(parse_grpc_timeout);
     let malformed =
-        || Failure::field("grpc-timeout", "at most 8 digits followed by a unit (H, M, S, m, u or n)");
+        || Failure::invalid_field("grpc-timeout", "at most 8 digits followed by a unit (H, M, S, m, u or n)");
     parsed.map(Some).ok_or_else(|| malformed().into_status())
 }
 

@@ -6,27 +6,29 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde_json::{Value, json};
 use sojourn_base::security::{Passwords, PeerIdentity};
-use sojourn_model::tokens::{Claims, Tokens};
+use sojourn_model::tokens::{Claims, TokenIssuer};
 use sojourn_proto::directory::v1::EndSessionRequest;
 use sojourn_proto::session::v1::RevokeRequest;
 use sojourn_proto::token::v1::IntrospectRequest;
 use sojourn_service::access::{Caller, LoginSource, Role};
 use sojourn_service::coordinator::{Operation, ReadOptions, RevokeSession};
-use sojourn_service::service::{Permit, Request, Wait, is_well_formed};
+use sojourn_service::service::{Permit, Request, Wait, is_well_formed_id};
 
 use super::access::RequiresGrant;
 use super::handler::Handler;
 use super::status::{Failure, Reason};
-use super::token_service::TokenCalls;
+use super::token_service::TokenServiceImpl;
 
 /// The reason that is recorded when a session is revoked through `/revoke`.
 const REVOKE_REASON: &str = "token_revoked";
 /// The maximum number of namespaces that are searched for a refresh token.
-const NAMESPACES_MAX: usize = 64;
+const SEARCHED_NAMESPACES_MAX: usize = 64;
 
 /// A client's name and password.
 pub struct Credentials {
+    /// The client's name.
     pub client: String,
+    /// The password that the client presented.
     pub password: String,
 }
 
@@ -34,14 +36,14 @@ pub struct Credentials {
 #[derive(Clone)]
 pub struct TokenEndpoints {
     handler: Arc<Handler>,
-    tokens: Arc<Tokens>,
+    tokens: Arc<TokenIssuer>,
     /// The clients' passwords, by client name.
     passwords: Arc<Passwords>,
 }
 
 /// An error from a token introspection or revocation request.
 #[derive(Debug)]
-pub enum Unanswered {
+pub enum TokenEndpointError {
     /// Authentication failed: the credentials are missing, the client is unknown, or the password is wrong.
     Stranger,
     /// The client has no grant for the request.
@@ -54,7 +56,7 @@ pub enum Unanswered {
     Failed(Failure),
 }
 
-impl From<Failure> for Unanswered {
+impl From<Failure> for TokenEndpointError {
     fn from(failure: Failure) -> Self {
         match failure.reason() {
             Reason::NotGranted => Self::NotGranted,
@@ -65,7 +67,7 @@ impl From<Failure> for Unanswered {
 }
 
 impl TokenEndpoints {
-    pub(super) fn new(handler: Arc<Handler>, tokens: Arc<Tokens>, passwords: Arc<Passwords>) -> Self {
+    pub(super) fn new(handler: Arc<Handler>, tokens: Arc<TokenIssuer>, passwords: Arc<Passwords>) -> Self {
         Self { handler, tokens, passwords }
     }
 
@@ -74,24 +76,26 @@ impl TokenEndpoints {
     ///
     /// # Errors
     /// Fails if the client exceeds its rate limit, or the session cannot be checked at the moment.
-    pub async fn introspect(&self, caller: &Caller, token: &str) -> Result<Value, Unanswered> {
+    pub async fn introspect(&self, caller: &Caller, token: &str) -> Result<Value, TokenEndpointError> {
         let inactive = || json!({ "active": false });
         // An invalid token still counts against the client's rate limit.
-        let Some(claims) = self.claims(token) else { return Ok(caller.throttle().map(|()| inactive())?) };
+        let Some(claims) = self.verified_claims(token) else {
+            return Ok(caller.throttle().map(|()| inactive())?);
+        };
         // A token that is bound to a key has the type `DPoP` (RFC 9449, section 6.2). A token that is bound
         // to a certificate remains a bearer token (RFC 8705).
         let token_type = if claims.cnf.contains_key("jkt") { "DPoP" } else { "Bearer" };
         let request = IntrospectRequest { namespace: claims.namespace, access_token: token.to_owned() };
-        let permit = match request.permit(caller).map_err(Unanswered::from) {
-            Err(Unanswered::NotGranted) => return Ok(inactive()),
+        let permit = match request.permit(caller).map_err(TokenEndpointError::from) {
+            Err(TokenEndpointError::NotGranted) => return Ok(inactive()),
             permit => permit?,
         };
-        let calls = TokenCalls::new(self.handler.clone(), self.tokens.clone());
-        let found = calls.introspect(&permit, request, None).await?;
-        let Ok(Value::Object(mut claims)) = serde_json::from_str(&found.claims) else {
+        let token_service = TokenServiceImpl::new(self.handler.clone(), self.tokens.clone());
+        let response = token_service.introspect(&permit, request, None).await?;
+        let Ok(Value::Object(mut claims)) = serde_json::from_str(&response.claims) else {
             return Ok(inactive());
         };
-        claims.insert("active".to_owned(), Value::Bool(found.active));
+        claims.insert("active".to_owned(), Value::Bool(response.active));
         claims.insert("token_type".to_owned(), token_type.into());
         Ok(Value::Object(claims))
     }
@@ -108,25 +112,29 @@ impl TokenEndpoints {
         caller: &Caller,
         token: &str,
         namespace: Option<&str>,
-    ) -> Result<(), Unanswered> {
-        let ended = match (self.claims(token), namespace) {
-            (Some(claims), _) => self.end_session_of(caller, claims).await,
-            (None, Some(namespace)) => self.end_session(&permit(caller, namespace)?, token).await,
-            (None, None) if is_well_formed(token) => return self.find_and_end_session(caller, token).await,
+    ) -> Result<(), TokenEndpointError> {
+        let result = match (self.verified_claims(token), namespace) {
+            (Some(claims), _) => self.revoke_by_claims(caller, claims).await,
+            (None, Some(namespace)) => {
+                self.revoke_by_session_id(&permit_to_revoke(caller, namespace)?, token).await
+            }
+            (None, None) if is_well_formed_id(token) => {
+                return self.find_and_revoke_session(caller, token).await;
+            }
             (None, None) => caller.throttle(),
         };
-        match ended {
+        match result {
             Err(failure) if matches!(failure.reason(), Reason::SessionNotFound | Reason::SessionRotated) => {
                 Ok(())
             }
-            ended => Ok(ended?),
+            result => Ok(result?),
         }
     }
 
     /// Searches for a session in the namespaces that the client may write to, and revokes it. The search is
     /// needed because a session ID does not identify its namespace.
-    async fn find_and_end_session(&self, caller: &Caller, id: &str) -> Result<(), Unanswered> {
-        let (mut namespaces, is_complete) = caller.namespaces(Role::App);
+    async fn find_and_revoke_session(&self, caller: &Caller, id: &str) -> Result<(), TokenEndpointError> {
+        let (mut namespaces, is_complete) = caller.granted_namespaces(Role::App);
         if !is_complete {
             let in_use = self.handler.coordinator.engine.namespaces();
             namespaces.extend(in_use.into_iter().filter(|namespace| caller.has_role(Role::App, namespace)));
@@ -134,26 +142,26 @@ impl TokenEndpoints {
         // This is the result if the session is not found. It is a success only if the search covers every
         // namespace, because otherwise the session could still be live.
         let mut outcome = match namespaces.len() {
-            0 if is_complete => Err(Unanswered::NotGranted),
-            ..=NAMESPACES_MAX if is_complete => Ok(()),
-            _ => Err(Unanswered::NamespaceNeeded),
+            0 if is_complete => Err(TokenEndpointError::NotGranted),
+            ..=SEARCHED_NAMESPACES_MAX if is_complete => Ok(()),
+            _ => Err(TokenEndpointError::NamespaceNeeded),
         };
-        for namespace in namespaces.iter().take(NAMESPACES_MAX) {
-            let permit = permit(caller, namespace)?;
+        for namespace in namespaces.iter().take(SEARCHED_NAMESPACES_MAX) {
+            let permit = permit_to_revoke(caller, namespace)?;
             let read = Request::new(id.to_owned(), Operation::Read(ReadOptions::default()));
             let Err(failure) = self.handler.service.resume(&permit, read, Wait::Dispatch, None).await else {
-                return Ok(self.end_session(&permit, id).await?);
+                return Ok(self.revoke_by_session_id(&permit, id).await?);
             };
             match failure.reason() {
                 Reason::SessionNotFound => {}
                 Reason::SessionRevoked | Reason::SessionRotated => return Ok(()),
-                _ => outcome = Err(Unanswered::Failed(failure)),
+                _ => outcome = Err(TokenEndpointError::Failed(failure)),
             }
         }
         outcome
     }
 
-    async fn end_session_of(&self, caller: &Caller, claims: Claims) -> Result<(), Failure> {
+    async fn revoke_by_claims(&self, caller: &Caller, claims: Claims) -> Result<(), Failure> {
         let key = u128::from_str_radix(&claims.sid, 16).unwrap_or_default().to_be_bytes();
         let request = EndSessionRequest {
             namespace: claims.namespace,
@@ -163,12 +171,12 @@ impl TokenEndpoints {
             ..Default::default()
         };
         let permit = request.permit(caller)?;
-        let end = |deadline| self.handler.end_session(request, deadline);
-        self.handler.service.execute(&permit, None, end).await.map(drop)
+        let revoke = |deadline| self.handler.end_session(request, deadline);
+        self.handler.service.execute(&permit, None, revoke).await.map(drop)
     }
 
-    async fn end_session(&self, permit: &Permit<'_>, id: &str) -> Result<(), Failure> {
-        if !is_well_formed(id) {
+    async fn revoke_by_session_id(&self, permit: &Permit<'_>, id: &str) -> Result<(), Failure> {
+        if !is_well_formed_id(id) {
             return Ok(());
         }
         let revoke = RevokeSession { reason: REVOKE_REASON.to_owned(), ..RevokeSession::default() };
@@ -177,34 +185,45 @@ impl TokenEndpoints {
     }
 
     /// Checks that the client may read the node's metrics.
-    pub fn admit_to_metrics(&self, caller: &Caller) -> Result<(), Unanswered> {
+    pub fn authorize_metrics(&self, caller: &Caller) -> Result<(), TokenEndpointError> {
         let client = caller.name().unwrap_or_default();
         // `/metrics` is not a gRPC method, so it requires the `operate` role like any unknown path.
         Ok(self.handler.access.may_call(&PeerIdentity::Client { name: client.to_owned() }, "/metrics")?)
     }
 
-    fn claims(&self, token: &str) -> Option<Claims> {
-        self.tokens.check(token, self.handler.coordinator.env.clock.wall_ms())
+    fn verified_claims(&self, token: &str) -> Option<Claims> {
+        self.tokens.verify(token, self.handler.coordinator.env.clock.wall_ms())
     }
 
     /// Authenticates a client. `candidates` are the possible interpretations of the credentials that it sent.
-    pub async fn log_in(&self, from: SocketAddr, readings: &[Credentials]) -> Result<Caller, Unanswered> {
+    pub async fn authenticate(
+        &self,
+        from: SocketAddr,
+        candidates: &[Credentials],
+    ) -> Result<Caller, TokenEndpointError> {
         // HTTP clients often send their first request without credentials, so do not count that as a failed
         // login.
-        if readings.is_empty() {
-            return Err(Unanswered::Stranger);
+        if candidates.is_empty() {
+            return Err(TokenEndpointError::Stranger);
         }
-        let known =
-            readings.iter().map(|reading| reading.client.as_str()).find(|client| self.passwords.has(client));
-        let source = LoginSource::new("HTTP login", &from.to_string(), known.unwrap_or_default());
-        let is_correct =
-            |given: &&Credentials| self.passwords.check(&given.client, given.password.as_bytes()).is_some();
+        let known_client = candidates
+            .iter()
+            .map(|candidate| candidate.client.as_str())
+            .find(|client| self.passwords.has_user(client));
+        let source = LoginSource::new("HTTP login", &from.to_string(), known_client.unwrap_or_default());
+        let is_correct = |credentials: &&Credentials| {
+            self.passwords.verify(&credentials.client, credentials.password.as_bytes()).is_some()
+        };
         let access = &self.handler.access;
-        let login = access.log_in(source, || readings.iter().find(is_correct)).await;
-        login.map(|login| access.client(&login.client)).ok_or(Unanswered::Stranger)
+        let login = access.log_in(source, || candidates.iter().find(is_correct)).await;
+        login.map(|login| access.client(&login.client)).ok_or(TokenEndpointError::Stranger)
     }
 }
 
-fn permit(caller: &Caller, namespace: &str) -> Result<Permit<'static>, Failure> {
+fn permit_to_revoke(caller: &Caller, namespace: &str) -> Result<Permit<'static>, Failure> {
     RevokeRequest { namespace: namespace.to_owned(), ..Default::default() }.permit(caller)
 }
+
+#[deprecated(note = "renamed to `TokenEndpointError`")]
+#[doc(hidden)]
+pub type Unanswered = TokenEndpointError;

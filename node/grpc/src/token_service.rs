@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use sojourn_base::env::Rng;
 use sojourn_model::session::{Key, SecretHash};
-use sojourn_model::tokens::{Claims, Tokens};
+use sojourn_model::tokens::{Claims, TokenIssuer};
 use sojourn_proto::token::v1 as pb;
 use sojourn_proto::token::v1::token_service_server::TokenService;
 use sojourn_service::coordinator::{
-    Operation, Outcome, ReadAnswer, ReadOptions, RotateSession, SessionChanges, WriteOptions, Written,
+    Operation, Outcome, ReadOptions, ReadResult, RotateSession, SessionChanges, WriteOptions, WriteResult,
 };
 use sojourn_service::service::{self, Permit, Wait};
 use tonic::{Request, Response, Status};
@@ -27,14 +27,14 @@ const AUDIENCE_BYTES_MAX: usize = 256;
 const THUMBPRINT_BYTES: usize = 43;
 
 /// The implementation of the gRPC `TokenService`.
-pub(super) struct TokenCalls {
+pub(super) struct TokenServiceImpl {
     handler: Arc<Handler>,
-    tokens: Arc<Tokens>,
+    tokens: Arc<TokenIssuer>,
 }
 
-impl TokenCalls {
+impl TokenServiceImpl {
     #[must_use]
-    pub(super) fn new(handler: Arc<Handler>, tokens: Arc<Tokens>) -> Self {
+    pub(super) fn new(handler: Arc<Handler>, tokens: Arc<TokenIssuer>) -> Self {
         Self { handler, tokens }
     }
 
@@ -44,7 +44,7 @@ impl TokenCalls {
         request: pb::MintRequest,
         timeout: Option<Duration>,
     ) -> Result<pb::MintResponse, Failure> {
-        check(&request)?;
+        validate_mint_request(&request)?;
         let options = ReadOptions {
             causal_token: request.causal_token.clone(),
             // Require a login, because the token's subject is the session's principal.
@@ -70,7 +70,7 @@ impl TokenCalls {
             certificate_thumbprint: request.certificate_thumbprint,
             causal_token: request.causal_token,
         };
-        check(&mint)?;
+        validate_mint_request(&mint)?;
         let causal_token = mint.causal_token.clone();
         // The session ID is the refresh token. Rotate it without a grace period, and revoke the session if
         // the old ID is reused.
@@ -80,7 +80,7 @@ impl TokenCalls {
             changes: SessionChanges::default(),
             touch: true,
             return_session: true,
-            end_if_replaced: true,
+            revoke_if_replaced: true,
             options: WriteOptions { idempotency_key, causal_token, ..WriteOptions::default() },
         };
         self.run_and_sign(permit, &mint, Operation::Rotate(rotate), timeout).await
@@ -94,33 +94,33 @@ impl TokenCalls {
         operation: Operation,
         timeout: Option<Duration>,
     ) -> Result<pb::MintResponse, Failure> {
-        let on_session = service::Request::new(request.session_id.clone(), operation);
-        let response = self.handler.service.resume(permit, on_session, Wait::Dispatch, timeout).await?;
+        let session_request = service::Request::new(request.session_id.clone(), operation);
+        let response = self.handler.service.resume(permit, session_request, Wait::Dispatch, timeout).await?;
         let service::Response { outcome, key, session_id, .. } = response;
-        let (Outcome::Read(ReadAnswer { session, causal_token, .. })
-        | Outcome::Rotated(Written { session: Some(session), causal_token, .. })) = outcome
+        let (Outcome::Read(ReadResult { session, causal_token, .. })
+        | Outcome::Rotated(WriteResult { session: Some(session), causal_token, .. })) = outcome
         else {
             return Err(Failure::new(Reason::Internal, "unexpected response type"));
         };
         let auth =
-            session.auth.map(convert::auth).filter(|auth| !auth.principal.is_empty()).ok_or_else(|| {
-                Failure::new(Reason::LoginNeeded, "the session is not logged in").with("missing", "login")
-            })?;
+            session.auth.map(convert::encode_auth).filter(|auth| !auth.principal.is_empty()).ok_or_else(
+                || Failure::new(Reason::LoginNeeded, "the session is not logged in").with("missing", "login"),
+            )?;
         let now_ms = self.handler.coordinator.env.clock.wall_ms();
         // Released verifiers require the `auth_time` claim. If the login has no time, use its time in the
         // principal's session list. Failing that, use the session's creation time, which is the earliest
         // possible.
         let auth_time_ms = match auth.auth_time_ms {
             0 => {
-                let listed = self.handler.coordinator.listed_login_ms(
+                let listed_login = self.handler.coordinator.listed_login_ms(
                     &request.namespace,
                     &auth.principal,
                     key,
                     now_ms,
                 );
-                listed.await?.unwrap_or(session.created_at_ms)
+                listed_login.await?.unwrap_or(session.created_at_ms)
             }
-            given_ms => given_ms,
+            explicit_ms => explicit_ms,
         };
         let lifetime_ms = if request.lifetime_ms == 0 { LIFETIME_MS_DEFAULT } else { request.lifetime_ms };
         let exp = now_ms.saturating_add(lifetime_ms).min(session.absolute_deadline_ms) / 1_000;
@@ -139,10 +139,10 @@ impl TokenCalls {
             amr: auth.methods,
             auth_time: auth_time_ms / 1_000,
             roles: auth.roles,
-            cnf: bindings(request).map(|(_, claim, it)| (claim.to_owned(), it.clone())).collect(),
+            cnf: token_bindings(request).map(|(_, claim, it)| (claim.to_owned(), it.clone())).collect(),
         };
-        let unsigned = |_| Failure::new(Reason::Internal, "cannot sign the token");
-        let access_token = self.tokens.sign(&claims).map_err(unsigned)?;
+        let signing_error = |_| Failure::new(Reason::Internal, "cannot sign the token");
+        let access_token = self.tokens.sign(&claims).map_err(signing_error)?;
         Ok(pb::MintResponse { access_token, expires_at_ms: exp * 1_000, session_id, causal_token })
     }
 
@@ -153,8 +153,8 @@ impl TokenCalls {
         timeout: Option<Duration>,
     ) -> Result<pb::IntrospectResponse, Failure> {
         let coordinator = &self.handler.coordinator;
-        let found = self.tokens.check(&request.access_token, coordinator.env.clock.wall_ms());
-        let Some(claims) = found.filter(|claims| claims.namespace == request.namespace) else {
+        let verified = self.tokens.verify(&request.access_token, coordinator.env.clock.wall_ms());
+        let Some(claims) = verified.filter(|claims| claims.namespace == request.namespace) else {
             return Ok(pb::IntrospectResponse::default());
         };
         let key = Key(u128::from_str_radix(&claims.sid, 16).unwrap_or_default().to_be_bytes());
@@ -170,7 +170,7 @@ impl TokenCalls {
 
 /// Returns the key and certificate bindings that a request asks for. Each item is the request field's name,
 /// the key in the `cnf` claim, and the thumbprint.
-fn bindings(request: &pb::MintRequest) -> impl Iterator<Item = (&'static str, &'static str, &String)> {
+fn token_bindings(request: &pb::MintRequest) -> impl Iterator<Item = (&'static str, &'static str, &String)> {
     let all = [
         ("key_thumbprint", "jkt", &request.key_thumbprint),
         ("certificate_thumbprint", "x5t#S256", &request.certificate_thumbprint),
@@ -178,19 +178,19 @@ fn bindings(request: &pb::MintRequest) -> impl Iterator<Item = (&'static str, &'
     all.into_iter().filter(|(.., thumbprint)| !thumbprint.is_empty())
 }
 
-fn check(request: &pb::MintRequest) -> Result<(), Failure> {
+fn validate_mint_request(request: &pb::MintRequest) -> Result<(), Failure> {
     if !(1..=AUDIENCE_BYTES_MAX).contains(&request.audience.len()) {
-        return Err(Failure::field("audience", "1 to 256 bytes long"));
+        return Err(Failure::invalid_field("audience", "1 to 256 bytes long"));
     }
     if request.lifetime_ms > LIFETIME_MS_MAX || (1..1_000).contains(&request.lifetime_ms) {
-        return Err(Failure::field("lifetime_ms", "0, or 1000 to 3600000"));
+        return Err(Failure::invalid_field("lifetime_ms", "0, or 1000 to 3600000"));
     }
     let is_thumbprint = |text: &str| {
         text.len() == THUMBPRINT_BYTES
             && text.bytes().all(|it| it.is_ascii_alphanumeric() || b"-_".contains(&it))
     };
-    if let Some((field, ..)) = bindings(request).find(|(.., it)| !is_thumbprint(it)) {
-        return Err(Failure::field(field, "empty, or 43 base64url characters"));
+    if let Some((field, ..)) = token_bindings(request).find(|(.., it)| !is_thumbprint(it)) {
+        return Err(Failure::invalid_field(field, "empty, or 43 base64url characters"));
     }
     Ok(())
 }
@@ -200,7 +200,7 @@ fn check(request: &pb::MintRequest) -> Result<(), Failure> {
 macro_rules! unary {
     ($($method:ident: $request:ident -> $response:ident by |$self:ident, $permit:ident, $message:ident, $timeout:ident| $call:expr;)*) => {
         #[tonic::async_trait]
-        impl TokenService for TokenCalls {
+        impl TokenService for TokenServiceImpl {
             $(async fn $method(
                 &self,
                 request: Request<pb::$request>,
@@ -208,7 +208,7 @@ macro_rules! unary {
                 let (metadata, extensions, $message) = request.into_parts();
                 let $self = self;
                 let $permit = $message.permit(&self.handler.caller(&extensions)).map_err(Failure::into_status)?;
-                let $timeout = timeout::timeout(&metadata)?;
+                let $timeout = timeout::request_timeout(&metadata)?;
                 $call.await.map(Response::new).map_err(Failure::into_status)
             })*
         }

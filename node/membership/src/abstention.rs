@@ -5,15 +5,15 @@
 
 use std::time::Duration;
 
-use super::Members;
-use super::core::Core;
+use super::MembershipHandle;
+use super::core::MembershipCore;
 use super::raft_types::LogId;
 
 /// The longest time that a node stays out of elections. The limit is needed because a node cannot catch up
 /// without a leader, and if most voters were restored, they must elect one among themselves.
 const ABSTENTION_MAX: Duration = Duration::from_secs(60);
 
-impl Members {
+impl MembershipHandle {
     /// Keeps this node out of elections until its Raft log has all committed entries, or for at most one
     /// minute.
     pub fn abstain_until_caught_up(&self) {
@@ -28,14 +28,14 @@ impl Members {
     }
 }
 
-impl Core {
+impl MembershipCore {
     pub(super) fn is_abstaining(&self) -> bool {
         self.env.clock.monotonic() < *self.abstains_until.lock()
     }
 
     /// Resumes taking part in elections if this node has applied the log up to `committed`, the leader's
     /// commit index.
-    pub(super) fn review_abstention(&self, committed: Option<LogId>) {
+    pub(super) fn end_abstention_if_caught_up(&self, committed: Option<LogId>) {
         if self.is_abstaining()
             && committed.is_some()
             && self.raft.metrics().borrow().last_applied >= committed

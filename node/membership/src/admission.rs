@@ -10,10 +10,10 @@ impl Membership {
     /// has ever existed.
     #[must_use]
     pub fn is_name_removed(&self, name: &str, region: &str) -> bool {
-        let mut bearers = self.nodes.values().filter(|node| node.name == name && node.region == region);
+        let mut matching = self.nodes.values().filter(|node| node.name == name && node.region == region);
         // Nodes are ordered by replica ID, so the last match is the newest. A removed node's name can be
         // reused.
-        bearers.next_back().is_some_and(|node| node.state == NodeState::Removed)
+        matching.next_back().is_some_and(|node| node.state == NodeState::Removed)
     }
 }
 

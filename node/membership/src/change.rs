@@ -15,7 +15,7 @@ pub const REPLICA_ID_MAX: u16 = FOREIGN_REPLICA_MIN - 1;
 
 /// A node that requests to join the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Candidate {
+pub struct JoinCandidate {
     /// The node's name.
     pub name: String,
     /// The node's region.
@@ -51,11 +51,11 @@ pub enum Change {
         /// The number of replicas of each partition in each region.
         replicas_per_region: u32,
         /// The first node, which gets replica ID 1.
-        node: Candidate,
+        node: JoinCandidate,
     },
     /// Adds a node to the cluster. A node that joins again with the same name and store ID keeps its replica
     /// ID.
-    Join(Candidate),
+    Join(JoinCandidate),
     /// Adds a joining node to the layout, once it has caught up with the Raft log.
     Activate {
         /// The node to activate.
@@ -92,7 +92,7 @@ impl Change {
     /// node's current weight instead of the flag, so that nodes of every release apply the change
     /// identically.
     #[must_use]
-    pub fn settled(&self, nodes: &BTreeMap<ReplicaId, Node>) -> Self {
+    pub fn with_resolved_weight(&self, nodes: &BTreeMap<ReplicaId, Node>) -> Self {
         let Self::Join(candidate) = self else { return self.clone() };
         let mut candidate = candidate.clone();
         if std::mem::take(&mut candidate.keeps_weight)
@@ -215,4 +215,16 @@ pub enum Refusal {
         /// The rule that the value violates, such as "must be 1 to 1000".
         rule: String,
     },
+}
+
+#[deprecated(note = "renamed to `JoinCandidate`")]
+#[doc(hidden)]
+pub type Candidate = JoinCandidate;
+
+impl Change {
+    #[deprecated(note = "renamed to `with_resolved_weight`")]
+    #[doc(hidden)]
+    pub fn settled(&self, nodes: &BTreeMap<ReplicaId, Node>) -> Self {
+        self.with_resolved_weight(nodes)
+    }
 }

@@ -17,37 +17,63 @@ impl Membership {
     #[must_use]
     pub fn cluster_key(&self) -> Option<KeyFingerprint> {
         let active = self.nodes.values().filter(|node| node.state == NodeState::Active);
-        let (mut told, mut count) = (Vec::new(), 0);
+        let mut announced = Vec::new();
+        let mut active_count = 0;
         for node in active {
-            count += 1;
-            told.extend(self.keys.get(&node.replica).copied());
+            active_count += 1;
+            announced.extend(self.keys.get(&node.replica).copied());
         }
-        let have = |key: &KeyFingerprint| told.iter().filter(|other| *other == key).count();
-        told.iter().copied().find(|key| 2 * have(key) > count)
+        let nodes_with_key = |key: &KeyFingerprint| announced.iter().filter(|other| *other == key).count();
+        announced.iter().copied().find(|key| 2 * nodes_with_key(key) > active_count)
     }
 
     /// Returns the fingerprints of the node's key and the cluster's key, in that order, if they are known to
     /// differ.
     #[must_use]
-    pub fn foreign_key(&self, replica: ReplicaId) -> Option<(KeyFingerprint, KeyFingerprint)> {
-        let (theirs, cluster) = (*self.keys.get(&replica)?, self.cluster_key()?);
-        (theirs != cluster).then_some((theirs, cluster))
+    pub fn key_mismatch(&self, replica: ReplicaId) -> Option<(KeyFingerprint, KeyFingerprint)> {
+        let node_key = *self.keys.get(&replica)?;
+        let cluster = self.cluster_key()?;
+        (node_key != cluster).then_some((node_key, cluster))
     }
 
     /// Returns the nodes whose cluster key differs from the key of `local_replica`, each with its key
     /// fingerprint.
-    pub fn other_keys(&self, own: ReplicaId) -> impl Iterator<Item = (&Node, KeyFingerprint)> {
-        let ours = self.keys.get(&own).copied();
-        let differ = self.keys.iter().filter(move |(_, theirs)| ours.is_some_and(|ours| ours != **theirs));
-        differ.filter_map(|(replica, theirs)| Some((self.nodes.get(replica)?, *theirs)))
+    pub fn nodes_with_different_key(
+        &self,
+        local_replica: ReplicaId,
+    ) -> impl Iterator<Item = (&Node, KeyFingerprint)> {
+        let local_key = self.keys.get(&local_replica).copied();
+        let mismatches = self
+            .keys
+            .iter()
+            .filter(move |(_, peer_key)| local_key.is_some_and(|local_key| local_key != **peer_key));
+        mismatches.filter_map(|(replica, peer_key)| Some((self.nodes.get(replica)?, *peer_key)))
     }
 
     /// Returns an error if `local_replica` is still joining and has the wrong cluster key. Such a node must
     /// not enter the layout.
-    pub(super) fn refuses_key(&self, own: ReplicaId, key_file: &str) -> Option<MembershipError> {
-        let is_joining = self.nodes.get(&own).is_some_and(|node| node.state == NodeState::Joining);
-        let (ours, theirs) = self.foreign_key(own).filter(|_| is_joining)?;
+    pub(super) fn joining_key_error(
+        &self,
+        local_replica: ReplicaId,
+        key_file: &str,
+    ) -> Option<MembershipError> {
+        let is_joining = self.nodes.get(&local_replica).is_some_and(|node| node.state == NodeState::Joining);
+        let (ours, theirs) = self.key_mismatch(local_replica).filter(|_| is_joining)?;
         Some(MembershipError::WrongClusterKey { ours, theirs, key_file: key_file.to_owned() })
+    }
+}
+
+impl Membership {
+    #[deprecated(note = "renamed to `key_mismatch`")]
+    #[doc(hidden)]
+    pub fn foreign_key(&self, replica: ReplicaId) -> Option<(KeyFingerprint, KeyFingerprint)> {
+        self.key_mismatch(replica)
+    }
+
+    #[deprecated(note = "renamed to `nodes_with_different_key`")]
+    #[doc(hidden)]
+    pub fn other_keys(&self, local_replica: ReplicaId) -> impl Iterator<Item = (&Node, KeyFingerprint)> {
+        self.nodes_with_different_key(local_replica)
     }
 }
 
@@ -87,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn the_key_of_most_active_nodes_is_the_clusters() {
+    fn cluster_key_is_majority_key_of_active_nodes() {
         use NodeState::{Active, Joining};
         let clusters = |nodes: &[_]| membership(nodes).cluster_key();
         assert_eq!(clusters(&[(Active, Some(1))]), Some(fingerprint(1)));
@@ -106,14 +132,18 @@ mod tests {
     }
 
     #[test]
-    fn who_has_another_key_is_named_and_kept_out_of_the_layout() {
+    fn reports_key_mismatches_and_rejects_only_joining_nodes() {
         use NodeState::{Active, Joining};
         let seen = membership(&[(Active, Some(1)), (Active, Some(1)), (Active, Some(2)), (Joining, Some(3))]);
-        assert_eq!(seen.foreign_key(ReplicaId(3)), Some((fingerprint(2), fingerprint(1))));
-        assert_eq!(seen.foreign_key(ReplicaId(1)), None);
-        let others: Vec<u16> = seen.other_keys(ReplicaId(1)).map(|(node, _)| node.replica.0).collect();
+        assert_eq!(seen.key_mismatch(ReplicaId(3)), Some((fingerprint(2), fingerprint(1))));
+        assert_eq!(seen.key_mismatch(ReplicaId(1)), None);
+        let others: Vec<u16> =
+            seen.nodes_with_different_key(ReplicaId(1)).map(|(node, _)| node.replica.0).collect();
         assert_eq!(others, [3, 4]);
-        assert!(seen.refuses_key(ReplicaId(3), "f").is_none(), "it is part of the layout already");
-        assert!(matches!(seen.refuses_key(ReplicaId(4), "f"), Some(MembershipError::WrongClusterKey { .. })));
+        assert!(seen.joining_key_error(ReplicaId(3), "f").is_none(), "it is part of the layout already");
+        assert!(matches!(
+            seen.joining_key_error(ReplicaId(4), "f"),
+            Some(MembershipError::WrongClusterKey { .. })
+        ));
     }
 }

@@ -111,26 +111,26 @@ impl MembershipConfig {
             ("snapshot_entries", self.snapshot_entries),
         ];
         for (setting, value) in positive {
-            require(value > 0, setting, "must be at least 1")?;
+            check_setting(value > 0, setting, "must be at least 1")?;
         }
-        require(
+        check_setting(
             self.election_timeout_ms_min > self.heartbeat_ms,
             "election_timeout_ms_min",
             "must be greater than heartbeat_ms",
         )?;
-        require(
+        check_setting(
             self.election_timeout_ms_max > self.election_timeout_ms_min,
             "election_timeout_ms_max",
             "must be greater than election_timeout_ms_min",
         )?;
-        require(matches!(self.voters_max, 1 | 3 | 5 | 7), "voters_max", "must be 1, 3, 5 or 7")?;
-        require(self.message_bytes_max >= 64 << 10, "message_bytes_max", "must be at least 65536")?;
-        require(
+        check_setting(matches!(self.voters_max, 1 | 3 | 5 | 7), "voters_max", "must be 1, 3, 5 or 7")?;
+        check_setting(self.message_bytes_max >= 64 << 10, "message_bytes_max", "must be at least 65536")?;
+        check_setting(
             self.partition_count.is_power_of_two() && self.partition_count <= 1 << 15,
             "partition_count",
             "must be a power of two from 1 to 32768",
         )?;
-        require((1..=7).contains(&self.replicas_per_region), "replicas_per_region", "must be 1 to 7")
+        check_setting((1..=7).contains(&self.replicas_per_region), "replicas_per_region", "must be 1 to 7")
     }
 }
 
@@ -145,16 +145,16 @@ impl LocalNode {
     /// # Errors
     /// Returns an error that names the invalid setting and its allowed values.
     pub fn validate(&self) -> Result<(), MembershipError> {
-        require(!self.cluster_id.is_empty(), "cluster_id", "must not be empty")?;
-        require(!self.name.is_empty(), "name", "must not be empty")?;
-        require(!self.region.is_empty(), "region", "must not be empty")?;
-        require(self.advertise.contains(':'), "advertise", "must be host:port")?;
-        require((1..=WEIGHT_MAX).contains(&self.weight), "weight", "must be 1 to 1000")
+        check_setting(!self.cluster_id.is_empty(), "cluster_id", "must not be empty")?;
+        check_setting(!self.name.is_empty(), "name", "must not be empty")?;
+        check_setting(!self.region.is_empty(), "region", "must not be empty")?;
+        check_setting(self.advertise.contains(':'), "advertise", "must be host:port")?;
+        check_setting((1..=WEIGHT_MAX).contains(&self.weight), "weight", "must be 1 to 1000")
     }
 }
 
-fn require(holds: bool, setting: &'static str, rule: &'static str) -> Result<(), MembershipError> {
-    if holds { Ok(()) } else { Err(MembershipError::Configuration { setting, rule }) }
+fn check_setting(is_valid: bool, setting: &'static str, rule: &'static str) -> Result<(), MembershipError> {
+    if is_valid { Ok(()) } else { Err(MembershipError::Configuration { setting, rule }) }
 }
 
 #[cfg(test)]
@@ -162,7 +162,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn defaults_are_valid_and_nonsense_is_named() {
+    fn accepts_defaults_and_rejects_invalid_settings() {
         MembershipConfig::default().validate().unwrap();
         let wrong = [
             MembershipConfig { heartbeat_ms: 0, ..MembershipConfig::default() },

@@ -9,47 +9,47 @@ use sojourn_base::env::Environment;
 use sojourn_model::session::ReplicaId;
 use tokio::sync::watch;
 
-use super::addresses::Meeting;
+use super::addresses::AddressExchange;
 use super::disk::Disk;
-use super::introductions::Introductions;
 use super::log_store::LogStore;
-use super::peers::{Peers, is_passing};
-use super::publish::Verdict;
-use super::raft_types::{Raft, RaftPeer, replica_of};
+use super::peers::{PeerClients, is_transient};
+use super::publish::FatalErrorSender;
+use super::raft_types::{Raft, RaftPeer, to_replica_id};
+use super::unknown_peers::PeerVerifier;
 use super::{
     Change, ChangeOutcome, ClusterState, LocalNode, Membership, MembershipConfig, MembershipError,
     MembershipWatch, NodeState,
 };
 
 /// The state that the membership's background tasks and gRPC service share.
-pub(super) struct Core {
+pub(super) struct MembershipCore {
     pub(super) raft: Raft,
     pub(super) replica: ReplicaId,
-    pub(super) local: LocalNode,
+    pub(super) local_node: LocalNode,
     pub(super) config: MembershipConfig,
-    pub(super) peers: Peers,
-    pub(super) meeting: Meeting,
+    pub(super) peers: PeerClients,
+    pub(super) address_exchange: AddressExchange,
     pub(super) view: MembershipWatch,
     /// The committed cluster state, as far as this node has applied the Raft log.
-    pub(super) states: watch::Receiver<Arc<ClusterState>>,
-    pub(super) verdict: Arc<Verdict>,
+    pub(super) committed_state: watch::Receiver<Arc<ClusterState>>,
+    pub(super) fatal_error: Arc<FatalErrorSender>,
     pub(super) env: Environment,
     pub(super) disk: Disk,
     pub(super) log: LogStore,
-    pub(super) introductions: Introductions,
+    pub(super) peer_verifier: PeerVerifier,
     /// The monotonic time at which this node last received a request from a Raft leader.
-    pub(super) leader_heard: Mutex<Duration>,
+    pub(super) last_leader_contact_at: Mutex<Duration>,
     /// The monotonic time until which this node stays out of elections. See the `abstention` module.
     pub(super) abstains_until: Mutex<Duration>,
 }
 
 /// The result of submitting a change to the local Raft instance.
-enum Route {
+enum LocalProposalResult {
     Committed(ChangeOutcome),
-    Leader(RaftPeer),
+    ForwardToLeader(RaftPeer),
 }
 
-impl Core {
+impl MembershipCore {
     /// Commits a change, forwarding it to the leader if necessary. Retries transient errors until `timeout`
     /// expires.
     pub(super) async fn propose_within(
@@ -58,18 +58,18 @@ impl Core {
         change: &Change,
     ) -> Result<ChangeOutcome, MembershipError> {
         let deadline = self.env.clock.monotonic() + timeout;
-        let mut pause = Backoff::new(&self.config);
+        let mut backoff = Backoff::new(&self.config);
         loop {
-            let left = deadline.saturating_sub(self.env.clock.monotonic());
-            match self.propose_once(change, left).await {
-                Err(error) if is_passing(&error) => {
-                    let next = pause.next(&self.env);
-                    if self.env.clock.monotonic() + next >= deadline {
+            let remaining = deadline.saturating_sub(self.env.clock.monotonic());
+            match self.propose_once(change, remaining).await {
+                Err(error) if is_transient(&error) => {
+                    let delay = backoff.next_delay(&self.env);
+                    if self.env.clock.monotonic() + delay >= deadline {
                         return Err(error);
                     }
-                    tokio::time::sleep(next).await;
+                    tokio::time::sleep(delay).await;
                 }
-                settled => return settled,
+                final_result => return final_result,
             }
         }
     }
@@ -80,9 +80,9 @@ impl Core {
     /// A joining node passes once it has exchanged announcements with this node, unless its key is known to
     /// be wrong. The check is needed because the node may have joined through an earlier release that does
     /// not compare keys.
-    pub(super) fn may_take_part(&self, view: &Membership, replica: ReplicaId) -> bool {
+    pub(super) fn passes_key_check(&self, view: &Membership, replica: ReplicaId) -> bool {
         let is_joining = view.nodes.get(&replica).is_some_and(|node| node.state == NodeState::Joining);
-        !is_joining || self.meeting.has_met(replica) && view.foreign_key(replica).is_none()
+        !is_joining || self.address_exchange.has_contacted(replica) && view.key_mismatch(replica).is_none()
     }
 
     async fn propose_once(
@@ -90,10 +90,10 @@ impl Core {
         change: &Change,
         timeout: Duration,
     ) -> Result<ChangeOutcome, MembershipError> {
-        match self.propose_here(change, timeout).await? {
-            Route::Committed(outcome) => Ok(outcome),
-            Route::Leader(peer) => {
-                self.peers.propose(&peer.address, peer.expectation(), change, timeout).await
+        match self.propose_locally(change, timeout).await? {
+            LocalProposalResult::Committed(outcome) => Ok(outcome),
+            LocalProposalResult::ForwardToLeader(peer) => {
+                self.peers.propose(&peer.address, peer.expected_identity(), change, timeout).await
             }
         }
     }
@@ -102,54 +102,61 @@ impl Core {
     /// the change.
     pub(super) async fn propose_as_leader(&self, change: &Change) -> Result<ChangeOutcome, MembershipError> {
         let timeout = Duration::from_millis(self.config.call_timeout_ms);
-        match self.propose_here(change, timeout).await? {
-            Route::Committed(outcome) => Ok(outcome),
-            Route::Leader(_) => Err(no_leader("the contacted node is no longer the Raft leader")),
+        match self.propose_locally(change, timeout).await? {
+            LocalProposalResult::Committed(outcome) => Ok(outcome),
+            LocalProposalResult::ForwardToLeader(_) => {
+                Err(no_leader_error("the contacted node is no longer the Raft leader"))
+            }
         }
     }
 
-    async fn propose_here(&self, change: &Change, timeout: Duration) -> Result<Route, MembershipError> {
+    async fn propose_locally(
+        &self,
+        change: &Change,
+        timeout: Duration,
+    ) -> Result<LocalProposalResult, MembershipError> {
         let view = self.view.borrow().clone();
-        let mut change = change.settled(&view.nodes);
-        super::zones::withhold(&mut change, &view.nodes, &self.meeting.book.borrow());
+        let mut change = change.with_resolved_weight(&view.nodes);
+        super::zones::strip_unsupported_zone(&mut change, &view.nodes, &self.address_exchange.book.borrow());
         let write = tokio::time::timeout(timeout, self.raft.client_write(change));
         match write.await {
-            Err(_) => Err(no_leader("a majority of the Raft voters is unreachable")),
-            Ok(Ok(written)) => Ok(Route::Committed(written.data)),
+            Err(_) => Err(no_leader_error("a majority of the Raft voters is unreachable")),
+            Ok(Ok(written)) => Ok(LocalProposalResult::Committed(written.data)),
             Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(forward)))) => {
-                let leader = forward.leader_id.map(replica_of);
-                let peer = |id| self.view.borrow().nodes.get(&id).map(RaftPeer::of);
+                let leader = forward.leader_id.map(to_replica_id);
+                let peer = |id| self.view.borrow().nodes.get(&id).map(RaftPeer::from_node);
                 let known = leader.and_then(peer);
                 // Prefer the leader's address from the view, because Raft only knows the address with which a
                 // node was added. Never forward a change to this node itself.
                 let peer = known.or(forward.leader_node).filter(|_| leader != Some(self.replica));
-                peer.map(Route::Leader).ok_or_else(|| no_leader("a leader election is in progress"))
+                peer.map(LocalProposalResult::ForwardToLeader)
+                    .ok_or_else(|| no_leader_error("a leader election is in progress"))
             }
-            Ok(Err(RaftError::APIError(other))) => Err(no_leader(&other.to_string())),
+            Ok(Err(RaftError::APIError(other))) => Err(no_leader_error(&other.to_string())),
             Ok(Err(RaftError::Fatal(fatal))) => Err(MembershipError::Stopped { detail: fatal.to_string() }),
         }
     }
 }
 
-fn no_leader(detail: &str) -> MembershipError {
+fn no_leader_error(detail: &str) -> MembershipError {
     MembershipError::NoLeader { detail: detail.to_owned() }
 }
 
 /// Exponential backoff with jitter, so that nodes that start together do not retry together.
 pub(super) struct Backoff {
-    pause_ms: u64,
-    pause_ms_max: u64,
+    delay_ms: u64,
+    delay_ms_max: u64,
 }
 
 impl Backoff {
     pub(super) fn new(config: &MembershipConfig) -> Self {
-        Self { pause_ms: config.retry_pause_ms_max.min(20), pause_ms_max: config.retry_pause_ms_max }
+        Self { delay_ms: config.retry_pause_ms_max.min(20), delay_ms_max: config.retry_pause_ms_max }
     }
 
-    pub(super) fn next(&mut self, env: &Environment) -> Duration {
+    pub(super) fn next_delay(&mut self, env: &Environment) -> Duration {
         use sojourn_base::env::Rng;
-        let pause_ms = env.rng.with(|rng| rng.random_range(self.pause_ms / 2..=self.pause_ms));
-        self.pause_ms = (self.pause_ms * 2).min(self.pause_ms_max);
+        let pause_ms = env.rng.with(|rng| rng.random_range(self.delay_ms / 2..=self.delay_ms));
+        self.delay_ms = (self.delay_ms * 2).min(self.delay_ms_max);
         Duration::from_millis(pause_ms)
     }
 }

@@ -15,20 +15,20 @@ use tokio::sync::watch;
 pub struct Disk {
     store: Arc<dyn Store>,
     spawn: Arc<dyn Spawn>,
-    failure: Arc<watch::Sender<Option<StoreError>>>,
+    first_failure: Arc<watch::Sender<Option<StoreError>>>,
 }
 
 impl Disk {
     /// Creates a handle that uses `spawn` to run blocking operations on `store`.
     #[must_use]
     pub fn new(store: Arc<dyn Store>, spawn: Arc<dyn Spawn>) -> Self {
-        Self { store, spawn, failure: Arc::default() }
+        Self { store, spawn, first_failure: Arc::default() }
     }
 
     /// Waits until any operation on this disk, including a read, fails with a disk error, and returns that
     /// error. A corrupt value does not count as a disk error.
-    pub(super) async fn failed(&self) -> StoreError {
-        let mut failure = self.failure.subscribe();
+    pub(super) async fn wait_for_failure(&self) -> StoreError {
+        let mut failure = self.first_failure.subscribe();
         loop {
             if let Some(error) = &*failure.borrow_and_update() {
                 return error.clone();
@@ -44,23 +44,24 @@ impl Disk {
         &self,
         work: impl FnOnce(&dyn Store) -> Result<T, StoreError> + Send + 'static,
     ) -> Result<T, StoreError> {
-        let (store, failure) = (self.store.clone(), self.failure.clone());
+        let store = self.store.clone();
+        let failure = self.first_failure.clone();
         let work = move || {
-            let worked = work(&*store);
-            if let Some(error) = worked.as_ref().err().filter(|error| error.is_of_disk()) {
+            let outcome = work(&*store);
+            if let Some(error) = outcome.as_ref().err().filter(|error| error.is_disk_failure()) {
                 failure.send_if_modified(|first| {
                     let is_first = first.is_none();
                     first.get_or_insert_with(|| error.clone());
                     is_first
                 });
             }
-            worked
+            outcome
         };
-        let dropped = || StoreError::Io {
+        let shutdown_error = || StoreError::Io {
             doing: "accessing the membership state",
             detail: "the node is shutting down".to_owned(),
         };
-        self.spawn.run_blocking(work).await.unwrap_or_else(|| Err(dropped()))
+        self.spawn.run_blocking(work).await.unwrap_or_else(|| Err(shutdown_error()))
     }
 
     /// Reads and decodes the value stored under a Raft key.
@@ -83,7 +84,7 @@ impl Disk {
 
 /// Reads and decodes the value stored under a Raft key. Blocks on the store.
 pub(super) fn read<T: DeserializeOwned>(store: &dyn Store, key: RaftKey) -> Result<Option<T>, StoreError> {
-    store.get(Tree::Raft, &key.encode())?.map(|value| from_value(&value)).transpose()
+    store.get(Tree::Raft, &key.encode())?.map(|value| decode_stored_value(&value)).transpose()
 }
 
 /// Encodes `value` and adds it to `batch` under a Raft key.
@@ -93,7 +94,7 @@ pub(super) fn put(batch: &mut Batch, key: RaftKey, value: &impl Serialize) -> Re
 }
 
 /// Decodes a stored value after removing its framing.
-pub(super) fn from_value<T: DeserializeOwned>(value: &[u8]) -> Result<T, StoreError> {
+pub(super) fn decode_stored_value<T: DeserializeOwned>(value: &[u8]) -> Result<T, StoreError> {
     decode(unframe("the membership state", value)?)
 }
 

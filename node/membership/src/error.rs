@@ -144,7 +144,7 @@ pub enum MembershipError {
     },
     /// Recovery from a lost majority is not allowed on this node.
     #[error(transparent)]
-    Unfit(#[from] super::recovery::Unfit),
+    Unfit(#[from] super::recovery::RecoveryError),
     /// A disk operation failed.
     #[error(transparent)]
     Store(#[from] StoreError),
@@ -157,7 +157,7 @@ pub enum MembershipError {
 }
 
 /// Returns [`MembershipError::Removed`] if `state` is `Removed`.
-pub(super) fn must_not_be_removed(replica: ReplicaId, state: NodeState) -> Result<(), MembershipError> {
+pub(super) fn ensure_not_removed(replica: ReplicaId, state: NodeState) -> Result<(), MembershipError> {
     match state {
         NodeState::Removed => Err(MembershipError::Removed { replica }),
         NodeState::Joining | NodeState::Active | NodeState::Draining => Ok(()),

@@ -8,7 +8,7 @@ impl From<Refusal> for Failure {
     fn from(refusal: Refusal) -> Self {
         match &refusal {
             Refusal::UnknownReplica { .. } => Self::new(Reason::UnknownNode, refusal.to_string()),
-            Refusal::Invalid { what, rule } => Self::field(what, rule.trim_start_matches("must be ")),
+            Refusal::Invalid { what, rule } => Self::invalid_field(what, rule.trim_start_matches("must be ")),
             _ => Self::new(Reason::NodeChangeRefused, refusal.to_string()),
         }
     }

@@ -11,7 +11,7 @@ use sojourn_storage::store::keys::{
 use sojourn_storage::store::{Batch, StoreError};
 
 use super::disk::Disk;
-use super::{Candidate, LocalNode, MembershipError};
+use super::{JoinCandidate, LocalNode, MembershipError};
 
 /// The identity of a data directory. It is saved before the node contacts any peer, so that a repeated join
 /// request gets the same replica ID.
@@ -22,10 +22,10 @@ pub struct DiskIdentity {
     /// The node's replica ID, or `None` until the cluster has assigned one.
     pub replica: Option<ReplicaId>,
     /// The configured weight that this node last announced to the cluster.
-    told_weight: Option<u32>,
+    announced_weight: Option<u32>,
     /// The fingerprint of the configured cluster key. It is saved to disk only after the node has joined with
     /// that key.
-    key: Option<KeyFingerprint>,
+    key_fingerprint: Option<KeyFingerprint>,
 }
 
 impl DiskIdentity {
@@ -38,21 +38,22 @@ impl DiskIdentity {
     pub async fn load(disk: &Disk, local: &LocalNode, rng: &SharedRng) -> Result<Self, MembershipError> {
         let read = disk.run(|store| {
             let owner = (ClusterId::get(store)?, NodeName::get(store)?, SealFingerprint::get(store)?);
-            let told_weight = ConfiguredWeight::get(store)?.map(|weight| weight.0);
-            Ok((owner, StoreId::get(store)?, ReplicaId::get(store)?, told_weight))
+            let announced_weight = ConfiguredWeight::get(store)?.map(|weight| weight.0);
+            Ok((owner, StoreId::get(store)?, ReplicaId::get(store)?, announced_weight))
         });
-        let ((cluster_id, name, sealed_with), store_id, replica, told_weight) = read.await?;
-        belongs("cluster", cluster_id.map(|id| id.0), &local.cluster_id)?;
-        belongs("node", name.map(|name| name.0), &local.name)?;
-        let key = local.key_fingerprint;
-        let on_disk = sealed_with.and_then(|SealFingerprint(bytes)| KeyFingerprint::from_bytes(&bytes));
-        if let (Some(on_disk), Some(ours)) = (on_disk, key)
+        let ((cluster_id, name, stored_fingerprint), store_id, replica, announced_weight) = read.await?;
+        check_disk_owner("cluster", cluster_id.map(|id| id.0), &local.cluster_id)?;
+        check_disk_owner("node", name.map(|name| name.0), &local.name)?;
+        let key_fingerprint = local.key_fingerprint;
+        let on_disk =
+            stored_fingerprint.and_then(|SealFingerprint(bytes)| KeyFingerprint::from_bytes(&bytes));
+        if let (Some(on_disk), Some(ours)) = (on_disk, key_fingerprint)
             && on_disk != ours
         {
             return Err(MembershipError::OtherKeyOnDisk { on_disk, ours, key_file: local.key_file.clone() });
         }
         if let (Some(StoreId(store_id)), Some(_)) = (store_id, replica) {
-            return Ok(Self { store_id, replica, told_weight, key });
+            return Ok(Self { store_id, replica, announced_weight, key_fingerprint });
         }
         // Reuse the store ID of an earlier start that did not finish joining, because the cluster may already
         // know it.
@@ -62,18 +63,18 @@ impl DiskIdentity {
         ClusterId(local.cluster_id.clone()).put(&mut batch);
         NodeName(local.name.clone()).put(&mut batch);
         disk.write(batch).await?;
-        Ok(Self { store_id: store_id.0, replica, told_weight, key })
+        Ok(Self { store_id: store_id.0, replica, announced_weight, key_fingerprint })
     }
 
     /// Saves the replica ID that the cluster assigned, along with the fingerprint of the cluster key.
     ///
     /// # Errors
     /// Fails if the disk write fails.
-    pub async fn allot(&mut self, disk: &Disk, replica: ReplicaId) -> Result<(), StoreError> {
+    pub async fn save_replica_id(&mut self, disk: &Disk, replica: ReplicaId) -> Result<(), StoreError> {
         self.replica = Some(replica);
         let mut batch = Batch::default();
         replica.put(&mut batch);
-        if let Some(key) = self.key {
+        if let Some(key) = self.key_fingerprint {
             SealFingerprint(key.to_bytes()).put(&mut batch);
         }
         disk.write(batch).await
@@ -84,7 +85,7 @@ impl DiskIdentity {
     ///
     /// # Errors
     /// Fails if the disk write fails.
-    pub async fn weight_told(disk: &Disk, local: &LocalNode) -> Result<(), StoreError> {
+    pub async fn save_announced_weight(disk: &Disk, local: &LocalNode) -> Result<(), StoreError> {
         let mut batch = Batch::default();
         ConfiguredWeight(local.weight).put(&mut batch);
         disk.write(batch).await
@@ -92,20 +93,24 @@ impl DiskIdentity {
 
     /// Builds the description of this node that is sent in join requests.
     #[must_use]
-    pub fn candidate(&self, local: &LocalNode) -> Candidate {
-        Candidate {
+    pub fn candidate(&self, local: &LocalNode) -> JoinCandidate {
+        JoinCandidate {
             name: local.name.clone(),
             region: local.region.clone(),
             address: local.advertise.clone(),
             weight: local.weight,
             zone: local.zone.clone(),
-            store_id: hexadecimal(&self.store_id),
-            keeps_weight: self.told_weight == Some(local.weight),
+            store_id: encode_hex(&self.store_id),
+            keeps_weight: self.announced_weight == Some(local.weight),
         }
     }
 }
 
-fn belongs(what: &'static str, on_disk: Option<String>, configured: &str) -> Result<(), MembershipError> {
+fn check_disk_owner(
+    what: &'static str,
+    on_disk: Option<String>,
+    configured: &str,
+) -> Result<(), MembershipError> {
     let configured = configured.to_owned();
     match on_disk {
         Some(on_disk) if on_disk != configured => {
@@ -116,7 +121,7 @@ fn belongs(what: &'static str, on_disk: Option<String>, configured: &str) -> Res
 }
 
 /// Encodes bytes as lowercase hexadecimal.
-pub(super) fn hexadecimal(bytes: &[u8]) -> String {
+pub(super) fn encode_hex(bytes: &[u8]) -> String {
     bytes.iter().fold(String::with_capacity(bytes.len() * 2), |mut text, byte| {
         // Writing to a string cannot fail.
         let _ = write!(text, "{byte:02x}");
@@ -125,8 +130,22 @@ pub(super) fn hexadecimal(bytes: &[u8]) -> String {
 }
 
 /// Decodes hexadecimal text. Returns `None` if the text is not valid hexadecimal.
-pub(super) fn from_hexadecimal(text: &str) -> Option<Vec<u8>> {
+pub(super) fn decode_hex(text: &str) -> Option<Vec<u8>> {
     let digits: Vec<u32> = text.chars().map(|digit| digit.to_digit(16)).collect::<Option<_>>()?;
     let byte = |pair: &[u32]| u8::try_from(pair.first()? * 16 + pair.get(1)?).ok();
     digits.chunks(2).map(byte).collect()
+}
+
+impl DiskIdentity {
+    #[deprecated(note = "renamed to `save_replica_id`")]
+    #[doc(hidden)]
+    pub async fn allot(&mut self, disk: &Disk, replica: ReplicaId) -> Result<(), StoreError> {
+        self.save_replica_id(disk, replica).await
+    }
+
+    #[deprecated(note = "renamed to `save_announced_weight`")]
+    #[doc(hidden)]
+    pub async fn weight_told(disk: &Disk, local: &LocalNode) -> Result<(), StoreError> {
+        Self::save_announced_weight(disk, local).await
+    }
 }

@@ -15,20 +15,19 @@
 mod abstention;
 mod addresses;
 mod admission;
+mod bootstrap;
 mod change;
 mod cluster_key;
 mod config;
 mod core;
 mod disk;
-mod elections;
+mod election_backoff;
 mod error;
 mod failures;
-mod founding;
+mod handle;
 mod identity;
-mod introductions;
 mod join;
 mod log_store;
-mod members;
 mod network;
 mod peers;
 mod plan;
@@ -36,29 +35,41 @@ mod publish;
 mod raft_types;
 mod reconcile;
 pub mod recovery;
+mod removal_check;
 mod service;
-mod silence;
 mod start;
 mod state;
 mod state_machine;
+mod unknown_peers;
 mod view;
 mod voters;
 mod zones;
 
 pub use addresses::{AddressBook, Announcement};
-pub use change::{Candidate, Change, ChangeOutcome, REPLICA_ID_MAX, Refusal};
+pub use bootstrap::StartupService;
+pub use change::{Change, ChangeOutcome, JoinCandidate, REPLICA_ID_MAX, Refusal};
 pub use config::{LocalNode, MembershipConfig, WEIGHT_MAX};
 pub use disk::Disk;
 pub use error::MembershipError;
-pub use founding::Lobby;
+pub use handle::MembershipHandle;
 pub use identity::DiskIdentity;
-pub use members::Members;
-pub use peers::keys_at;
+pub use peers::fetch_key_fingerprints;
 pub use plan::ChangePlan;
 pub use service::MembershipRpc;
-pub use state::{ClusterState, Lineage, Serving};
+pub use state::{ClusterState, RecoveryGeneration, ServingLayout};
 pub use view::{Membership, MembershipWatch, Node, NodeState};
 pub use voters::desired_voters;
+
+// Former names of the items above.
+#[allow(deprecated, reason = "released paths keep working")]
+#[doc(hidden)]
+pub use {
+    self::bootstrap::Lobby,
+    self::change::Candidate,
+    self::handle::Members,
+    self::peers::keys_at,
+    self::state::{Lineage, Serving},
+};
 
 #[cfg(test)]
 mod tests;

@@ -26,7 +26,7 @@ impl LogStore {
     }
 
     /// Returns the term and index of the last log entry, or `(0, 0)` if there is none.
-    pub(super) async fn end(&self) -> Result<(u64, u64), MembershipError> {
+    pub(super) async fn last_term_and_index(&self) -> Result<(u64, u64), MembershipError> {
         let state = self.clone().get_log_state().await;
         let state = state.map_err(|error| MembershipError::Stopped { detail: error.to_string() })?;
         Ok(state.last_log_id.map_or((0, 0), |last| (last.leader_id.term, last.index)))
@@ -34,7 +34,7 @@ impl LogStore {
 
     /// Deletes the log entries in `range`. If `purged` is given, stores it as the last purged log ID in the
     /// same atomic batch.
-    async fn remove(&self, range: KeyRange, purged: Option<LogId>) -> Result<(), StoreError> {
+    async fn remove_range(&self, range: KeyRange, purged: Option<LogId>) -> Result<(), StoreError> {
         let removal = move |store: &dyn Store| {
             let mut batch = Batch::default();
             for (key, _) in store.scan(Tree::Raft, &range.from, &range.to, usize::MAX)? {
@@ -51,7 +51,7 @@ impl LogStore {
 }
 
 /// Returns the key range from `index` to the end of the log.
-fn since(index: u64) -> KeyRange {
+fn log_range_from(index: u64) -> KeyRange {
     KeyRange { from: RaftKey::Log(index).encode(), to: RaftKey::log_end() }
 }
 
@@ -68,11 +68,11 @@ impl RaftLogReader<TypeConfig> for LogStore {
         let range = match range.end_bound() {
             Bound::Included(index) => RaftKey::log_range(from, index.saturating_add(1)),
             Bound::Excluded(index) => RaftKey::log_range(from, *index),
-            Bound::Unbounded => since(from),
+            Bound::Unbounded => log_range_from(from),
         };
         let read = self.disk.run(move |store| {
             let entries = store.scan(Tree::Raft, &range.from, &range.to, usize::MAX)?;
-            entries.iter().map(|(_, value)| disk::from_value(value)).collect()
+            entries.iter().map(|(_, value)| disk::decode_stored_value(value)).collect()
         });
         read.await.map_err(|error| StorageIoError::read_logs(AnyError::new(&error)).into())
     }
@@ -83,8 +83,8 @@ impl RaftLogReader<TypeConfig> for LogStore {
     /// acknowledged. Returning only the later entries would leave a gap in the follower's log.
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, StorageError> {
         let entries = self.try_get_log_entries(start..end).await?;
-        let is_whole = entries.first().is_none_or(|first| first.log_id.index == start);
-        Ok(if is_whole { entries } else { Vec::new() })
+        let has_first_entry = entries.first().is_none_or(|first| first.log_id.index == start);
+        Ok(if has_first_entry { entries } else { Vec::new() })
     }
 }
 
@@ -98,7 +98,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             // The same tree also stores the vote and the state machine, so the key that was found may not be
             // a log entry.
             let last = last.filter(|(key, _)| matches!(RaftKey::decode(key), Ok(RaftKey::Log(_))));
-            let last: Option<Entry> = last.map(|(_, value)| disk::from_value(&value)).transpose()?;
+            let last: Option<Entry> = last.map(|(_, value)| disk::decode_stored_value(&value)).transpose()?;
             let last_log_id = last.map(|entry| entry.log_id).or(purged);
             Ok(LogState { last_purged_log_id: purged, last_log_id })
         });
@@ -110,10 +110,10 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn save_vote(&mut self, vote: &Vote<u64>) -> Result<(), StorageError> {
-        let failed = |error| StorageIoError::write_vote(AnyError::new(&error));
+        let to_storage_error = |error| StorageIoError::write_vote(AnyError::new(&error));
         let mut batch = Batch::default();
-        disk::put(&mut batch, RaftKey::Vote, vote).map_err(failed)?;
-        Ok(self.disk.write(batch).await.map_err(failed)?)
+        disk::put(&mut batch, RaftKey::Vote, vote).map_err(to_storage_error)?;
+        Ok(self.disk.write(batch).await.map_err(to_storage_error)?)
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote<u64>>, StorageError> {
@@ -127,24 +127,24 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         I::IntoIter: OptionalSend,
     {
         let mut batch = Batch::default();
-        let failed =
+        let to_storage_error =
             |error: StoreError| StorageError::from(StorageIoError::write_logs(AnyError::new(&error)));
         for entry in entries {
-            disk::put(&mut batch, RaftKey::Log(entry.log_id.index), &entry).map_err(failed)?;
+            disk::put(&mut batch, RaftKey::Log(entry.log_id.index), &entry).map_err(to_storage_error)?;
         }
-        self.disk.write(batch).await.map_err(failed)?;
+        self.disk.write(batch).await.map_err(to_storage_error)?;
         callback.log_io_completed(Ok(()));
         Ok(())
     }
 
     async fn truncate(&mut self, log_id: LogId) -> Result<(), StorageError> {
-        let removed = self.remove(since(log_id.index), None).await;
+        let removed = self.remove_range(log_range_from(log_id.index), None).await;
         removed.map_err(|error| StorageIoError::write_logs(AnyError::new(&error)).into())
     }
 
     async fn purge(&mut self, log_id: LogId) -> Result<(), StorageError> {
         let range = RaftKey::log_range(0, log_id.index.saturating_add(1));
-        let removed = self.remove(range, Some(log_id)).await;
+        let removed = self.remove_range(range, Some(log_id)).await;
         removed.map_err(|error| StorageIoError::write_logs(AnyError::new(&error)).into())
     }
 }

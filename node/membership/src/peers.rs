@@ -14,26 +14,26 @@ use sojourn_proto::membership::v1::{Announcement, JoinRequest, MeetRequest, Meet
 use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
 
-use super::founding::STARTING;
-use super::identity::from_hexadecimal;
+use super::bootstrap::STARTING_STATUS_DETAILS;
+use super::identity::decode_hex;
 use super::{
-    Candidate, Change, ChangeOutcome, ClusterState, MembershipError, MembershipWatch, Refusal, disk,
+    Change, ChangeOutcome, ClusterState, JoinCandidate, MembershipError, MembershipWatch, Refusal, disk,
 };
 
 /// Sends requests to the membership service of other nodes.
 #[derive(Clone)]
-pub(super) struct Peers {
+pub(super) struct PeerClients {
     pub(super) channels: Arc<dyn PeerChannels>,
     pub(super) cluster_id: String,
     /// The fingerprint of this node's cluster key.
-    pub(super) key: Option<KeyFingerprint>,
+    pub(super) key_fingerprint: Option<KeyFingerprint>,
     pub(super) message_bytes_max: usize,
-    pub(super) call_timeout: Duration,
+    pub(super) request_timeout: Duration,
     /// This node's view of the membership, or `None` until the node has joined.
     pub(super) view: Option<MembershipWatch>,
 }
 
-impl Peers {
+impl PeerClients {
     pub(super) fn client(&self, address: &str, expect: PeerExpectation) -> MembershipServiceClient<Channel> {
         MembershipServiceClient::new(self.channels.channel(address, expect))
             .max_decoding_message_size(self.message_bytes_max)
@@ -50,7 +50,7 @@ impl Peers {
     pub(super) async fn join(
         &self,
         address: &str,
-        candidate: &Candidate,
+        candidate: &JoinCandidate,
         founds: bool,
     ) -> Result<(ReplicaId, ClusterState), MembershipError> {
         let request = JoinRequest {
@@ -61,31 +61,31 @@ impl Peers {
             weight: candidate.weight,
             zone: candidate.zone.clone(),
             supports_zones: true,
-            store_id: from_hexadecimal(&candidate.store_id).unwrap_or_default().into(),
+            store_id: decode_hex(&candidate.store_id).unwrap_or_default().into(),
             keeps_weight: candidate.keeps_weight,
             epoch: self.epoch(),
-            key_fingerprint: self.key.map(KeyFingerprint::to_bytes).unwrap_or_default().into(),
+            key_fingerprint: self.key_fingerprint.map(KeyFingerprint::to_bytes).unwrap_or_default().into(),
             founds,
         };
         let mut client = self.client(address, PeerExpectation::AnyNode);
-        let answer = within(self.call_timeout, client.join(request)).await;
-        let answer = answer.map_err(|status| failure(address, &status))?;
-        let unreadable = || Status::data_loss("the response has no valid replica ID");
-        let replica = u16::try_from(answer.replica_id).ok().filter(|id| *id > 0);
-        let replica = replica.ok_or_else(|| failure(address, &unreadable()))?;
-        Ok((ReplicaId(replica), disk::decode(&answer.state)?))
+        let response = with_timeout(self.request_timeout, client.join(request)).await;
+        let response = response.map_err(|status| error_from_status(address, &status))?;
+        let invalid_id = || Status::data_loss("the response has no valid replica ID");
+        let replica = u16::try_from(response.replica_id).ok().filter(|id| *id > 0);
+        let replica = replica.ok_or_else(|| error_from_status(address, &invalid_id()))?;
+        Ok((ReplicaId(replica), disk::decode(&response.state)?))
     }
 
     /// Sends `announcements` to the node at `address`, and returns that node's response. Returns `None` if
     /// the node runs an earlier release without address exchange.
-    pub(super) async fn meet(
+    pub(super) async fn exchange_addresses(
         &self,
         address: &str,
         expect: PeerExpectation,
-        own: ReplicaId,
+        local_replica: ReplicaId,
         announcements: Vec<Announcement>,
     ) -> Result<Option<MeetResponse>, MembershipError> {
-        let replica_id = own.0.into();
+        let replica_id = local_replica.0.into();
         let request = MeetRequest {
             cluster_id: self.cluster_id.clone(),
             replica_id,
@@ -93,8 +93,8 @@ impl Peers {
             epoch: self.epoch(),
         };
         let mut client = self.client(address, expect.clone());
-        match within(self.call_timeout, client.meet(request)).await {
-            Ok(answer) => Ok(Some(answer)),
+        match with_timeout(self.request_timeout, client.meet(request)).await {
+            Ok(response) => Ok(Some(response)),
             Err(status) if status.code() == Code::Unimplemented => Ok(None),
             Err(status) => {
                 // Drop the cached channel. A dead connection can appear to be open long after the peer has
@@ -102,7 +102,7 @@ impl Peers {
                 if status.code() == Code::DeadlineExceeded {
                     self.channels.forget(address, &expect);
                 }
-                Err(failure(address, &status))
+                Err(error_from_status(address, &status))
             }
         }
     }
@@ -118,58 +118,67 @@ impl Peers {
         let request =
             ProposeRequest { cluster_id: self.cluster_id.clone(), change: disk::encode(change)?.into() };
         let mut client = self.client(address, expect);
-        let answer = within(timeout.min(self.call_timeout), client.propose(request)).await;
-        let answer = answer.map_err(|status| failure(address, &status))?;
-        Ok(disk::decode(&answer.outcome)?)
+        let response = with_timeout(timeout.min(self.request_timeout), client.propose(request)).await;
+        let response = response.map_err(|status| error_from_status(address, &status))?;
+        Ok(disk::decode(&response.outcome)?)
     }
 }
 
 /// Fetches the cluster key fingerprint of each node in `addresses`. Nodes that do not report one in time are
 /// omitted.
-pub async fn keys_at(
+pub async fn fetch_key_fingerprints(
     addresses: impl Iterator<Item = &String>,
     cluster_id: &str,
     channels: Arc<dyn PeerChannels>,
-    call_timeout: Duration,
+    request_timeout: Duration,
 ) -> Vec<(String, KeyFingerprint)> {
     let cluster_id = cluster_id.to_owned();
-    let peers =
-        Peers { channels, cluster_id, key: None, message_bytes_max: 4 << 20, call_timeout, view: None };
+    let peers = PeerClients {
+        channels,
+        cluster_id,
+        key_fingerprint: None,
+        message_bytes_max: 4 << 20,
+        request_timeout,
+        view: None,
+    };
     // Replica ID 0 identifies a caller that is not a member. The peer then returns only its key fingerprint.
-    let nobody = ReplicaId(0);
+    let anonymous = ReplicaId(0);
     let keys = addresses.map(|address| async {
-        let answer = peers.meet(address, PeerExpectation::AnyNode, nobody, Vec::new()).await.ok()??;
-        Some((address.clone(), KeyFingerprint::from_bytes(&answer.key_fingerprint)?))
+        let response = peers
+            .exchange_addresses(address, PeerExpectation::AnyNode, anonymous, Vec::new())
+            .await
+            .ok()??;
+        Some((address.clone(), KeyFingerprint::from_bytes(&response.key_fingerprint)?))
     });
     join_all(keys).await.into_iter().flatten().collect()
 }
 
 /// Awaits a gRPC response for at most `timeout`, and returns its message.
-pub(super) async fn within<T>(
+pub(super) async fn with_timeout<T>(
     timeout: Duration,
     call: impl Future<Output = Result<Response<T>, Status>>,
 ) -> Result<T, Status> {
     match tokio::time::timeout(timeout, call).await {
-        Ok(answer) => answer.map(Response::into_inner),
+        Ok(response) => response.map(Response::into_inner),
         Err(_) => Err(Status::deadline_exceeded("the request timed out")),
     }
 }
 
 /// Returns whether a retry, on the same node or another, may succeed.
-pub(super) fn is_passing(error: &MembershipError) -> bool {
+pub(super) fn is_transient(error: &MembershipError) -> bool {
     use MembershipError::{NoLeader, Refused, Unreachable};
     matches!(error, NoLeader { .. } | Unreachable { .. } | Refused(Refusal::NotFounded))
 }
 
 /// Converts the gRPC status of a failed request to `peer` into a membership error.
-fn failure(peer: &str, status: &Status) -> MembershipError {
+fn error_from_status(peer: &str, status: &Status) -> MembershipError {
     if let Ok(refusal) = disk::decode::<Refusal>(status.details()) {
         return MembershipError::Refused(refusal);
     }
     let detail = status.message().to_owned();
     // Only local transport errors have a source. A status that the peer sent has none.
-    let is_silent = status.code() == Code::DeadlineExceeded || status.source().is_some();
-    if is_silent || status.details() == STARTING {
+    let is_unreachable = status.code() == Code::DeadlineExceeded || status.source().is_some();
+    if is_unreachable || status.details() == STARTING_STATUS_DETAILS {
         return MembershipError::Unreachable { peer: peer.to_owned(), detail };
     }
     match status.code() {
@@ -179,4 +188,15 @@ fn failure(peer: &str, status: &Status) -> MembershipError {
         }
         _ => MembershipError::NoLeader { detail: format!("{peer}: {detail}") },
     }
+}
+
+#[deprecated(note = "renamed to `fetch_key_fingerprints`")]
+#[doc(hidden)]
+pub async fn keys_at(
+    addresses: impl Iterator<Item = &String>,
+    cluster_id: &str,
+    channels: Arc<dyn PeerChannels>,
+    request_timeout: Duration,
+) -> Vec<(String, KeyFingerprint)> {
+    fetch_key_fingerprints(addresses, cluster_id, channels, request_timeout).await
 }

@@ -34,9 +34,9 @@ impl Membership {
         &self,
         changes: &[Change],
         voters_max: u32,
-        is_there: impl Fn(ReplicaId) -> bool,
+        is_reachable: impl Fn(ReplicaId) -> bool,
     ) -> Result<ChangePlan, Refusal> {
-        let mut state = ClusterState::of(self);
+        let mut state = ClusterState::from_view(self);
         for change in changes {
             let (next, outcome) = state.apply(change);
             if let ChangeOutcome::Refused(refusal) = outcome {
@@ -50,13 +50,14 @@ impl Membership {
         };
         let is_lost = |replicas: Vec<ReplicaId>| {
             let removes_one = replicas.iter().any(is_removed);
-            removes_one && !replicas.iter().any(|replica| !is_removed(replica) && is_there(*replica))
+            removes_one && !replicas.iter().any(|replica| !is_removed(replica) && is_reachable(*replica))
         };
         let partitions = (0..=u16::MAX).map(Partition).zip(&self.layout.partitions);
         let lost = partitions.filter(|(_, regions)| is_lost(regions.values().flatten().copied().collect()));
-        let (before, after) = (fewest_replicas(&self.layout), fewest_replicas(&newest));
+        let before = fewest_replicas(&self.layout);
+        let after = fewest_replicas(&newest);
         let regions = before.keys().chain(after.keys()).cloned();
-        let of =
+        let count_in =
             |fewest: &BTreeMap<String, usize>, region: &str| fewest.get(region).copied().unwrap_or_default();
         Ok(ChangePlan {
             moves: self.layout.moves_to(&newest),
@@ -64,7 +65,7 @@ impl Membership {
             voters: desired_voters(&state.nodes, voters_max),
             replicas: regions
                 .map(|region| {
-                    let fewest = (of(&before, &region), of(&after, &region));
+                    let fewest = (count_in(&before, &region), count_in(&after, &region));
                     (region, fewest)
                 })
                 .collect(),
@@ -74,14 +75,22 @@ impl Membership {
     /// Returns whether a node should serve client requests. An active node does, and so does a draining node
     /// that still has partitions.
     #[must_use]
-    pub fn takes_calls(&self, replica: ReplicaId) -> bool {
-        let serves =
+    pub fn serves_traffic(&self, replica: ReplicaId) -> bool {
+        let has_partitions =
             || self.layout.partitions.iter().flat_map(BTreeMap::values).flatten().any(|id| *id == replica);
         match self.nodes.get(&replica).map(|node| node.state) {
             Some(NodeState::Active) => true,
-            Some(NodeState::Draining) => serves(),
+            Some(NodeState::Draining) => has_partitions(),
             Some(NodeState::Joining | NodeState::Removed) | None => false,
         }
+    }
+}
+
+impl Membership {
+    #[deprecated(note = "renamed to `serves_traffic`")]
+    #[doc(hidden)]
+    pub fn takes_calls(&self, replica: ReplicaId) -> bool {
+        self.serves_traffic(replica)
     }
 }
 
@@ -90,12 +99,12 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::Candidate;
+    use crate::JoinCandidate;
 
     /// Builds a membership with two nodes in `eu`, one node in `us`, and one replica of each partition per
     /// region.
     fn membership() -> Membership {
-        let node = |name: &str, store: u32| Candidate {
+        let node = |name: &str, store: u32| JoinCandidate {
             name: name.to_owned(),
             region: name[..2].to_owned(),
             address: format!("{name}:7000"),
@@ -104,13 +113,13 @@ mod tests {
             store_id: format!("{store:032x}"),
             keeps_weight: false,
         };
-        let found = Change::Found {
+        let bootstrap = Change::Found {
             cluster_id: "dev".to_owned(),
             partition_count: 16,
             replicas_per_region: 1,
             node: node("eu-1", 1),
         };
-        let mut state = ClusterState::default().apply(&found).0;
+        let mut state = ClusterState::default().apply(&bootstrap).0;
         for (name, id) in [("eu-2", 2), ("us-1", 3)] {
             state = state.apply(&Change::Join(node(name, id.into()))).0;
             state = state.apply(&Change::Activate { replica: ReplicaId(id) }).0;
@@ -131,14 +140,14 @@ mod tests {
         }
     }
 
-    fn set(replica: u16, state: NodeState) -> Change {
+    fn set_state(replica: u16, state: NodeState) -> Change {
         Change::SetState { replica: ReplicaId(replica), state }
     }
 
     #[test]
-    fn a_drain_loses_nothing_and_says_what_moves() {
+    fn drain_plan_lists_moves_and_loses_no_partitions() {
         let membership = membership();
-        let plan = membership.plan(&[set(2, NodeState::Draining)], 5, |_| true).unwrap();
+        let plan = membership.plan(&[set_state(2, NodeState::Draining)], 5, |_| true).unwrap();
         assert!(plan.lost.is_empty() && !plan.moves.is_empty());
         assert!(plan.moves.iter().all(|moved| moved.leaving == BTreeSet::from([ReplicaId(2)])));
         assert_eq!(plan.voters, BTreeSet::from([ReplicaId(1)]));
@@ -146,10 +155,10 @@ mod tests {
     }
 
     #[test]
-    fn a_removal_loses_what_nobody_else_has_that_is_there() {
+    fn removal_loses_partitions_without_another_reachable_replica() {
         let membership = membership();
         let lost = |is_there: &dyn Fn(ReplicaId) -> bool| {
-            membership.plan(&[set(2, NodeState::Removed)], 5, is_there).unwrap().lost.len()
+            membership.plan(&[set_state(2, NodeState::Removed)], 5, is_there).unwrap().lost.len()
         };
         assert_eq!(lost(&|_| true), 0, "us-1 has everything");
         let held =
@@ -159,13 +168,17 @@ mod tests {
             held.count() - 1,
             "but for the global partition"
         );
-        let gone = membership.plan(&[set(3, NodeState::Removed)], 5, |_| true).unwrap();
+        let gone = membership.plan(&[set_state(3, NodeState::Removed)], 5, |_| true).unwrap();
         assert_eq!(gone.replicas["us"], (1, 0));
     }
 
     #[test]
-    fn what_the_cluster_would_refuse_has_no_plan() {
-        let all = [set(1, NodeState::Draining), set(2, NodeState::Draining), set(3, NodeState::Draining)];
+    fn plan_fails_for_change_that_cluster_would_reject() {
+        let all = [
+            set_state(1, NodeState::Draining),
+            set_state(2, NodeState::Draining),
+            set_state(3, NodeState::Draining),
+        ];
         let refused = membership().plan(&all, 5, |_| true).unwrap_err();
         assert_eq!(refused, Refusal::LastActive { replica: ReplicaId(3) });
     }

@@ -9,33 +9,33 @@ use sojourn_model::session::ReplicaId;
 use tokio::sync::watch;
 
 use super::addresses::AddressBook;
-use super::raft_types::{RaftMetrics, raft_id, replica_of};
+use super::raft_types::{RaftMetrics, raft_id, to_replica_id};
 use super::{ClusterState, Membership, MembershipError, NodeState};
 
 /// Publishes the error that requires this node to stop. The value is `None` while the node may keep running.
-pub(super) type Verdict = watch::Sender<Option<MembershipError>>;
+pub(super) type FatalErrorSender = watch::Sender<Option<MembershipError>>;
 
 /// The task that combines the committed state, Raft's metrics and the address book into the membership view.
-pub(super) struct Publisher {
+pub(super) struct ViewPublisher {
     pub(super) replica: ReplicaId,
     /// The path of this node's cluster key file, for log and error messages.
     pub(super) key_file: String,
-    pub(super) states: watch::Receiver<Arc<ClusterState>>,
+    pub(super) committed_state: watch::Receiver<Arc<ClusterState>>,
     pub(super) metrics: watch::Receiver<RaftMetrics>,
-    pub(super) book: watch::Receiver<AddressBook>,
+    pub(super) address_book: watch::Receiver<AddressBook>,
     pub(super) view: watch::Sender<Arc<Membership>>,
-    pub(super) verdict: Arc<Verdict>,
+    pub(super) fatal_error: Arc<FatalErrorSender>,
 }
 
-impl Publisher {
+impl ViewPublisher {
     /// Updates the view after every change to its inputs, until Raft or the state machine shuts down.
     pub(super) async fn run(mut self) {
         loop {
             self.publish();
             let changed = tokio::select! {
-                changed = self.states.changed() => changed,
+                changed = self.committed_state.changed() => changed,
                 changed = self.metrics.changed() => changed,
-                changed = self.book.changed() => changed,
+                changed = self.address_book.changed() => changed,
             };
             if changed.is_err() {
                 return;
@@ -44,20 +44,20 @@ impl Publisher {
     }
 
     fn publish(&mut self) {
-        let state = self.states.borrow_and_update().clone();
+        let state = self.committed_state.borrow_and_update().clone();
         let metrics = self.metrics.borrow_and_update().clone();
-        let book = self.book.borrow_and_update().clone();
+        let book = self.address_book.borrow_and_update().clone();
         if let Err(fatal) = &metrics.running_state {
             let detail = fatal.to_string();
-            self.verdict.send_replace(Some(MembershipError::Stopped { detail }));
+            self.fatal_error.send_replace(Some(MembershipError::Stopped { detail }));
         }
-        if state.nodes.get(&self.replica).is_some_and(|own| own.state == NodeState::Removed) {
-            self.verdict.send_replace(Some(MembershipError::Removed { replica: self.replica }));
+        if state.nodes.get(&self.replica).is_some_and(|local_node| local_node.state == NodeState::Removed) {
+            self.fatal_error.send_replace(Some(MembershipError::Removed { replica: self.replica }));
         }
         self.view.send_if_modified(|view| {
-            let Some(next) = next(view, &state, &metrics, &book) else { return false };
+            let Some(next) = updated_view(view, &state, &metrics, &book) else { return false };
             if next.keys != view.keys {
-                self.judge_keys(view, &next);
+                self.check_cluster_keys(view, &next);
             }
             *view = Arc::new(next);
             true
@@ -66,26 +66,28 @@ impl Publisher {
 
     /// Logs a warning for each peer that newly announced a different cluster key. Stops this node if it is
     /// joining with the wrong key.
-    fn judge_keys(&self, before: &Membership, view: &Membership) {
-        let news = view.other_keys(self.replica);
-        for (node, theirs) in news.filter(|(node, theirs)| before.keys.get(&node.replica) != Some(theirs)) {
+    fn check_cluster_keys(&self, before: &Membership, view: &Membership) {
+        let mismatches = view.nodes_with_different_key(self.replica);
+        for (node, theirs) in
+            mismatches.filter(|(node, theirs)| before.keys.get(&node.replica) != Some(theirs))
+        {
             sojourn_base::warn!(
                 node = node.name, region = node.region, %theirs, ours = ?view.keys.get(&self.replica),
                 "WRONG_CLUSTER_KEY: another node uses a different cluster key; compare keys.cluster_key_file \
                  on both nodes (on this node: {})", self.key_file
             );
         }
-        if let Some(error) = view.refuses_key(self.replica, &self.key_file) {
-            self.verdict.send_replace(Some(error));
+        if let Some(error) = view.joining_key_error(self.replica, &self.key_file) {
+            self.fatal_error.send_replace(Some(error));
         }
     }
 }
 
 /// Builds the first membership view from a cluster state and the address book, before Raft has started.
-pub(super) fn initial(state: &ClusterState, book: &AddressBook) -> Membership {
+pub(super) fn initial_view(state: &ClusterState, book: &AddressBook) -> Membership {
     let mut membership = Membership::from(state);
-    book.place(&mut membership.nodes);
-    membership.keys = book.keys(&membership.nodes);
+    book.apply_addresses(&mut membership.nodes);
+    membership.keys = book.key_fingerprints(&membership.nodes);
     membership
 }
 
@@ -107,46 +109,50 @@ impl From<&ClusterState> for Membership {
 }
 
 /// Builds the updated membership view, or returns `None` if it would equal `view`.
-fn next(
+fn updated_view(
     view: &Membership,
     state: &ClusterState,
     metrics: &RaftMetrics,
     book: &AddressBook,
 ) -> Option<Membership> {
-    let voters: Vec<ReplicaId> = metrics.membership_config.membership().voter_ids().map(replica_of).collect();
-    let leader = metrics.current_leader.map(replica_of);
-    let newer = state.epoch > view.epoch;
+    let voters: Vec<ReplicaId> =
+        metrics.membership_config.membership().voter_ids().map(to_replica_id).collect();
+    let leader = metrics.current_leader.map(to_replica_id);
+    let is_state_newer = state.epoch > view.epoch;
     // The view may be ahead of the applied state, because it starts from the state in the seed's join
     // response.
-    let mut nodes = if newer { state.nodes.clone() } else { view.nodes.clone() };
-    book.place(&mut nodes);
-    let keys = book.keys(&nodes);
-    let same = (&view.voters, view.leader, view.term) == (&voters, leader, metrics.current_term);
-    if same && !newer && (&view.nodes, &view.keys) == (&nodes, &keys) {
+    let mut nodes = if is_state_newer { state.nodes.clone() } else { view.nodes.clone() };
+    book.apply_addresses(&mut nodes);
+    let keys = book.key_fingerprints(&nodes);
+    let is_raft_unchanged = (&view.voters, view.leader, view.term) == (&voters, leader, metrics.current_term);
+    if is_raft_unchanged && !is_state_newer && (&view.nodes, &view.keys) == (&nodes, &keys) {
         return None;
     }
-    let (layout, epoch) =
-        if newer { (layout_of(view, state), state.epoch) } else { (view.layout.clone(), view.epoch) };
-    let cluster_id = if state.is_founded() { state.cluster_id.clone() } else { view.cluster_id.clone() };
+    let (layout, epoch) = if is_state_newer {
+        (reuse_or_compute_layout(view, state), state.epoch)
+    } else {
+        (view.layout.clone(), view.epoch)
+    };
+    let cluster_id = if state.is_bootstrapped() { state.cluster_id.clone() } else { view.cluster_id.clone() };
     let term = metrics.current_term;
     Some(Membership { cluster_id, epoch, nodes, layout, voters, leader, term, keys })
 }
 
 /// Returns the layout for `state`. Reuses the layout of `view` if it is still current, to avoid recomputing
 /// it.
-fn layout_of(view: &Membership, state: &ClusterState) -> Arc<Layout> {
-    let is_served = state.serving.is_none() && view.layout.version == state.layout_version;
-    if is_served && view.layout.next.is_none() && view.layout.partition_count == state.partition_count {
+fn reuse_or_compute_layout(view: &Membership, state: &ClusterState) -> Arc<Layout> {
+    let is_current = state.serving.is_none() && view.layout.version == state.layout_version;
+    if is_current && view.layout.next.is_none() && view.layout.partition_count == state.partition_count {
         return view.layout.clone();
     }
     Arc::new(state.layout())
 }
 
 /// Returns all Raft members, mapped to `true` for voters and `false` for learners.
-pub(super) fn members(metrics: &RaftMetrics) -> BTreeMap<ReplicaId, bool> {
+pub(super) fn raft_members(metrics: &RaftMetrics) -> BTreeMap<ReplicaId, bool> {
     let membership = metrics.membership_config.membership();
     let voters: Vec<u64> = membership.voter_ids().collect();
-    let member = |(id, _): (&u64, _)| (replica_of(*id), voters.contains(id));
+    let member = |(id, _): (&u64, _)| (to_replica_id(*id), voters.contains(id));
     membership.nodes().map(member).collect()
 }
 

@@ -39,11 +39,11 @@ pub(super) struct RaftPeer {
 }
 
 impl RaftPeer {
-    pub(super) fn of(node: &Node) -> Self {
+    pub(super) fn from_node(node: &Node) -> Self {
         Self { address: node.address.clone(), name: node.name.clone(), region: node.region.clone() }
     }
 
-    pub(super) fn expectation(&self) -> PeerExpectation {
+    pub(super) fn expected_identity(&self) -> PeerExpectation {
         PeerExpectation::Node { name: self.name.clone(), region: self.region.clone() }
     }
 }
@@ -54,6 +54,6 @@ pub(super) fn raft_id(replica: ReplicaId) -> u64 {
 
 /// Converts a Raft node ID to a replica ID. An out-of-range ID, which should never occur, becomes the
 /// unassigned ID 0.
-pub(super) fn replica_of(raft_id: u64) -> ReplicaId {
+pub(super) fn to_replica_id(raft_id: u64) -> ReplicaId {
     ReplicaId(u16::try_from(raft_id).unwrap_or(0))
 }

@@ -20,13 +20,13 @@ use sojourn_storage::store::{Batch, Store, StoreError, Tree};
 
 use super::disk::{self, Disk};
 use super::log_store::LogStore;
-use super::raft_types::{LogId, RaftPeer, SnapshotMeta, StoredMembership, raft_id, replica_of};
-use super::state_machine::{Applied, StoredSnapshot};
+use super::raft_types::{LogId, RaftPeer, SnapshotMeta, StoredMembership, raft_id, to_replica_id};
+use super::state_machine::{AppliedState, StoredSnapshot};
 use super::{ClusterState, MembershipError, Node, NodeState, Refusal};
 
 /// The status that a responding peer reports to the node that is running a majority recovery.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Heard {
+pub struct RecoveryPeerStatus {
     /// The term and index of the last entry in the peer's Raft log.
     pub log_end: (u64, u64),
     /// The nodes to which the peer has a replication link.
@@ -35,7 +35,7 @@ pub struct Heard {
 
 /// The reason that recovery from a lost majority is not allowed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Unfit {
+pub enum RecoveryError {
     /// The data directory has never belonged to a cluster member.
     #[error(
         "this data directory has never belonged to a cluster member; run the recovery on a node that was a \
@@ -75,7 +75,7 @@ pub enum Unfit {
 
 /// The nodes and partitions that a majority recovery abandons.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct GivenUp {
+pub struct RecoveryLosses {
     /// The names of the nodes that the recovery removes.
     pub nodes: Vec<String>,
     /// The partitions that only the removed nodes stored.
@@ -87,8 +87,8 @@ pub struct Survivor {
     replica: ReplicaId,
     state: ClusterState,
     /// The voters. There are two sets while Raft is in a joint configuration.
-    voters: Vec<BTreeSet<ReplicaId>>,
-    log_end: LogId,
+    voter_sets: Vec<BTreeSet<ReplicaId>>,
+    last_log_id: LogId,
     vote_term: u64,
 }
 
@@ -100,26 +100,28 @@ impl Survivor {
     /// Fails if the disk cannot be read, or does not belong to a current member.
     pub async fn read(disk: &Disk) -> Result<Self, MembershipError> {
         let replica = disk.run(ReplicaId::get).await?;
-        let mut applied: Applied = disk.read(RaftKey::StateMachine).await?.unwrap_or_default();
+        let mut applied: AppliedState = disk.read(RaftKey::StateMachine).await?.unwrap_or_default();
         let mut log = LogStore::new(disk.clone());
-        let stopped =
+        let to_membership_error =
             |error: super::raft_types::StorageError| MembershipError::Stopped { detail: error.to_string() };
-        let next = applied.last.map_or(0, |last| last.index + 1);
-        for entry in log.try_get_log_entries(next..).await.map_err(stopped)? {
+        let next_index = applied.last.map_or(0, |last| last.index + 1);
+        for entry in log.try_get_log_entries(next_index..).await.map_err(to_membership_error)? {
             applied.apply(entry);
         }
-        let vote_term = log.read_vote().await.map_err(stopped)?.map_or(0, |vote| vote.leader_id().term);
-        let (Some(replica), Some(log_end)) = (replica, applied.last) else {
-            return Err(Unfit::NoMember.into());
+        let vote_term =
+            log.read_vote().await.map_err(to_membership_error)?.map_or(0, |vote| vote.leader_id().term);
+        let (Some(replica), Some(last_log_id)) = (replica, applied.last) else {
+            return Err(RecoveryError::NoMember.into());
         };
         match applied.state.nodes.get(&replica).map(|node| node.state) {
-            None => return Err(Unfit::NoMember.into()),
-            Some(NodeState::Removed) => return Err(Unfit::Removed(replica).into()),
+            None => return Err(RecoveryError::NoMember.into()),
+            Some(NodeState::Removed) => return Err(RecoveryError::Removed(replica).into()),
             Some(_) => {}
         }
-        let voters = applied.membership.membership().get_joint_config();
-        let voters = voters.iter().map(|set| set.iter().copied().map(replica_of).collect()).collect();
-        Ok(Self { replica, state: applied.state, voters, log_end, vote_term })
+        let voter_sets = applied.membership.membership().get_joint_config();
+        let voter_sets =
+            voter_sets.iter().map(|set| set.iter().copied().map(to_replica_id).collect()).collect();
+        Ok(Self { replica, state: applied.state, voter_sets, last_log_id, vote_term })
     }
 
     /// Returns the other nodes that must be contacted before a recovery.
@@ -127,11 +129,11 @@ impl Survivor {
     /// A removed node is included as long as it is still a voter, because its removal in this node's log may
     /// never have been committed.
     #[must_use]
-    pub fn others(&self) -> Vec<Node> {
-        let votes = |node: &Node| self.voters.iter().any(|voters| voters.contains(&node.replica));
-        let counts = |node: &&Node| node.state != NodeState::Removed || votes(node);
+    pub fn other_nodes(&self) -> Vec<Node> {
+        let is_voter = |node: &Node| self.voter_sets.iter().any(|voters| voters.contains(&node.replica));
+        let must_contact = |node: &&Node| node.state != NodeState::Removed || is_voter(node);
         let others = self.state.nodes.values().filter(|node| node.replica != self.replica);
-        others.filter(counts).cloned().collect()
+        others.filter(must_contact).cloned().collect()
     }
 
     /// Checks that this node may recover without the nodes named in `lost`, and returns what the recovery
@@ -139,67 +141,76 @@ impl Survivor {
     ///
     /// # Errors
     /// Returns the reason that the recovery is unsafe or unnecessary.
-    pub fn check(&self, heard: &BTreeMap<ReplicaId, Heard>, lost: &[String]) -> Result<GivenUp, Unfit> {
-        let others = self.others();
-        let is_there = |replica: &ReplicaId| *replica == self.replica || heard.contains_key(replica);
+    pub fn check(
+        &self,
+        responses: &BTreeMap<ReplicaId, RecoveryPeerStatus>,
+        lost: &[String],
+    ) -> Result<RecoveryLosses, RecoveryError> {
+        let others = self.other_nodes();
+        let is_available = |replica: &ReplicaId| *replica == self.replica || responses.contains_key(replica);
         // A joint configuration has two voter sets, and Raft needs a majority in both.
-        let there = |voters: &BTreeSet<ReplicaId>| voters.iter().filter(|voter| is_there(voter)).count();
-        if let Some(voters) = self.voters.first()
-            && self.voters.iter().all(|voters| 2 * there(voters) > voters.len())
+        let available_count =
+            |voters: &BTreeSet<ReplicaId>| voters.iter().filter(|voter| is_available(voter)).count();
+        if let Some(voters) = self.voter_sets.first()
+            && self.voter_sets.iter().all(|voters| 2 * available_count(voters) > voters.len())
         {
-            return Err(Unfit::MajorityIsThere { there: there(voters), voters: voters.len() });
+            return Err(RecoveryError::MajorityIsThere {
+                there: available_count(voters),
+                voters: voters.len(),
+            });
         }
         let name = |replica: &ReplicaId| {
             self.state.nodes.get(replica).map_or_else(String::new, |node| node.name.clone())
         };
-        if let Some((newer, _)) = heard.iter().find(|(_, heard)| heard.log_end > self.log_end()) {
-            return Err(Unfit::NewerElsewhere(name(newer)));
+        if let Some((newer, _)) = responses.iter().find(|(_, responses)| responses.log_end > self.log_end()) {
+            return Err(RecoveryError::NewerElsewhere(name(newer)));
         }
         let is_known = |name: &String| self.state.nodes.values().any(|node| node.name == *name);
         if let Some(unknown) = lost.iter().find(|lost| !is_known(lost)) {
-            return Err(Unfit::Unknown(unknown.clone()));
+            return Err(RecoveryError::Unknown(unknown.clone()));
         }
-        let is_linked = |node: &Node| heard.values().any(|heard| heard.linked.contains(&node.replica));
+        let is_linked =
+            |node: &Node| responses.values().any(|responses| responses.linked.contains(&node.replica));
         let is_lost = |node: &&Node| lost.contains(&node.name);
         if let Some(alive) =
-            others.iter().filter(is_lost).find(|node| is_there(&node.replica) || is_linked(node))
+            others.iter().filter(is_lost).find(|node| is_available(&node.replica) || is_linked(node))
         {
-            return Err(Unfit::NotLost(alive.name.clone()));
+            return Err(RecoveryError::NotLost(alive.name.clone()));
         }
         // Removed nodes need not be declared lost, because an operator has already removed them.
-        let living = others.iter().filter(|node| node.state != NodeState::Removed);
-        let silent = living.filter(|node| !is_there(&node.replica));
-        let unnamed: Vec<String> =
-            silent.filter(|node| !is_lost(node)).map(|node| node.name.clone()).collect();
-        if !unnamed.is_empty() {
-            return Err(Unfit::Silent(unnamed));
+        let members = others.iter().filter(|node| node.state != NodeState::Removed);
+        let unresponsive = members.filter(|node| !is_available(&node.replica));
+        let undeclared: Vec<String> =
+            unresponsive.filter(|node| !is_lost(node)).map(|node| node.name.clone()).collect();
+        if !undeclared.is_empty() {
+            return Err(RecoveryError::Silent(undeclared));
         }
-        Ok(self.given_up(lost))
+        Ok(self.losses(lost))
     }
 
     /// Returns the term and index of the last entry in this node's Raft log.
     #[must_use]
     pub fn log_end(&self) -> (u64, u64) {
-        (self.log_end.leader_id.term, self.log_end.index)
+        (self.last_log_id.leader_id.term, self.last_log_id.index)
     }
 
     /// Returns the nodes and partitions that would be lost by removing the nodes with these names.
     #[must_use]
-    pub fn given_up(&self, names: &[String]) -> GivenUp {
-        let lost = self.lost(names);
+    pub fn losses(&self, names: &[String]) -> RecoveryLosses {
+        let lost = self.replica_ids_by_name(names);
         let layout = self.state.layout();
         let partitions = (0..=u16::MAX).map(Partition).zip(&layout.partitions);
-        let gone = partitions
+        let lost_partitions = partitions
             .filter(|(_, regions)| regions.values().flatten().all(|replica| lost.contains(replica)));
         let nodes = self.state.nodes.values().filter(|node| lost.contains(&node.replica));
-        GivenUp {
+        RecoveryLosses {
             nodes: nodes.map(|node| node.name.clone()).collect(),
-            partitions: gone.map(|(partition, _)| partition).collect(),
+            partitions: lost_partitions.map(|(partition, _)| partition).collect(),
         }
     }
 
-    fn lost(&self, names: &[String]) -> BTreeSet<ReplicaId> {
-        self.others().iter().filter(|node| names.contains(&node.name)).map(|node| node.replica).collect()
+    fn replica_ids_by_name(&self, names: &[String]) -> BTreeSet<ReplicaId> {
+        self.other_nodes().iter().filter(|node| names.contains(&node.name)).map(|node| node.replica).collect()
     }
 
     /// Rewrites the Raft state so that this node is the only voter and the lost nodes are removed. The new
@@ -210,20 +221,23 @@ impl Survivor {
     pub async fn recover(
         self,
         disk: &Disk,
-        heard: &BTreeMap<ReplicaId, Heard>,
+        responses: &BTreeMap<ReplicaId, RecoveryPeerStatus>,
         lost: &[String],
-    ) -> Result<GivenUp, MembershipError> {
-        let given_up = self.check(heard, lost)?;
-        let state = self.state.clone().recovered(self.replica, &self.lost(lost))?;
-        let own = state.nodes.get(&self.replica).ok_or(Refusal::UnknownReplica { replica: self.replica })?;
+    ) -> Result<RecoveryLosses, MembershipError> {
+        let losses = self.check(responses, lost)?;
+        let state = self.state.clone().recover_majority(self.replica, &self.replica_ids_by_name(lost))?;
+        let local_node =
+            state.nodes.get(&self.replica).ok_or(Refusal::UnknownReplica { replica: self.replica })?;
         let id = raft_id(self.replica);
         // The new epoch is far beyond any term or index that the lost voters can reach, so their messages
         // always look stale. Other survivors replace their state with this one, as with any snapshot from a
         // newer leader.
         let term = state.epoch.max(self.vote_term + 1);
         let last = LogId::new(CommittedLeaderId::new(term, id), state.epoch);
-        let voters =
-            openraft::Membership::new(vec![BTreeSet::from([id])], BTreeMap::from([(id, RaftPeer::of(own))]));
+        let voters = openraft::Membership::new(
+            vec![BTreeSet::from([id])],
+            BTreeMap::from([(id, RaftPeer::from_node(local_node))]),
+        );
         let membership = StoredMembership::new(Some(last), voters);
         let meta = SnapshotMeta {
             last_log_id: Some(last),
@@ -231,7 +245,7 @@ impl Survivor {
             snapshot_id: last.to_string(),
         };
         let snapshot = StoredSnapshot { meta, state: state.clone() };
-        let applied = Applied { last: Some(last), membership, state };
+        let applied = AppliedState { last: Some(last), membership, state };
         let write = move |store: &dyn Store| -> Result<(), StoreError> {
             let mut batch = Batch::default();
             for (key, _) in
@@ -248,6 +262,32 @@ impl Survivor {
             store.sync()
         };
         disk.run(write).await?;
-        Ok(given_up)
+        Ok(losses)
+    }
+}
+
+#[deprecated(note = "renamed to `RecoveryPeerStatus`")]
+#[doc(hidden)]
+pub type Heard = RecoveryPeerStatus;
+
+#[deprecated(note = "renamed to `RecoveryError`")]
+#[doc(hidden)]
+pub type Unfit = RecoveryError;
+
+#[deprecated(note = "renamed to `RecoveryLosses`")]
+#[doc(hidden)]
+pub type GivenUp = RecoveryLosses;
+
+impl Survivor {
+    #[deprecated(note = "renamed to `other_nodes`")]
+    #[doc(hidden)]
+    pub fn others(&self) -> Vec<Node> {
+        self.other_nodes()
+    }
+
+    #[deprecated(note = "renamed to `losses`")]
+    #[doc(hidden)]
+    pub fn given_up(&self, names: &[String]) -> RecoveryLosses {
+        self.losses(names)
     }
 }

@@ -16,13 +16,13 @@ use sojourn_proto::membership::v1::{
 };
 use tonic::{Code, Request, Response, Status, async_trait};
 
-use super::addresses::announcements;
-use super::core::Core;
-use super::identity::hexadecimal;
-use super::introductions::Caller;
-use super::state::Lineage;
+use super::addresses::encode_announcements;
+use super::core::MembershipCore;
+use super::identity::encode_hex;
+use super::state::RecoveryGeneration;
+use super::unknown_peers::CallerIdentity;
 use super::{
-    Candidate, Change, ChangeOutcome, ClusterState, Membership, MembershipError, Node, NodeState,
+    Change, ChangeOutcome, ClusterState, JoinCandidate, Membership, MembershipError, Node, NodeState,
     REPLICA_ID_MAX, Refusal, disk, zones,
 };
 
@@ -30,15 +30,15 @@ const STORE_ID_BYTES: usize = 16;
 
 /// The gRPC handler for join, propose, address exchange and Raft requests from other nodes.
 pub struct MembershipRpc {
-    pub(super) core: Arc<Core>,
+    pub(super) core: Arc<MembershipCore>,
 }
 
 #[async_trait]
 impl MembershipService for MembershipRpc {
     async fn join(&self, request: Request<JoinRequest>) -> Result<Response<JoinResponse>, Status> {
-        let (name, region) = caller(&request)?;
+        let (name, region) = authenticate_node(&request)?;
         let request = request.into_inner();
-        self.check_cluster(&request.cluster_id)?;
+        self.check_cluster_id(&request.cluster_id)?;
         if (name, region) != (request.name.clone(), request.region.clone()) {
             return Err(Status::permission_denied(
                 "a node can join only with the name and region in its certificate",
@@ -47,26 +47,26 @@ impl MembershipService for MembershipRpc {
         if request.store_id.len() != STORE_ID_BYTES {
             return Err(Status::invalid_argument("store_id must be 16 bytes long"));
         }
-        let candidate = Candidate {
+        let candidate = JoinCandidate {
             name: request.name,
             region: request.region,
             address: request.address,
             weight: request.weight,
             zone: request.zone,
-            store_id: hexadecimal(&request.store_id),
+            store_id: encode_hex(&request.store_id),
             keeps_weight: request.keeps_weight,
         };
         check_not_removed(&self.core.view.borrow(), &candidate.store_id, request.epoch)?;
-        self.check_key(&candidate, KeyFingerprint::from_bytes(&request.key_fingerprint))?;
-        zones::check_joiner(&self.core.view.borrow().nodes, request.supports_zones)
-            .map_err(|it| refused(&it))?;
+        self.check_cluster_key(&candidate, KeyFingerprint::from_bytes(&request.key_fingerprint))?;
+        zones::check_zone_support(&self.core.view.borrow().nodes, request.supports_zones)
+            .map_err(|it| rejection_status(&it))?;
         // Use half of the request timeout, so that the joining node still receives the response if the
         // cluster has no leader.
         let timeout = Duration::from_millis(self.core.config.call_timeout_ms / 2);
         let joined = self.core.propose_within(timeout, &Change::Join(candidate)).await;
-        match joined.map_err(status)? {
-            ChangeOutcome::Joined { replica } => self.welcome(replica).await,
-            ChangeOutcome::Refused(refusal) => Err(refused(&refusal)),
+        match joined.map_err(error_to_status)? {
+            ChangeOutcome::Joined { replica } => self.build_join_response(replica).await,
+            ChangeOutcome::Refused(refusal) => Err(rejection_status(&refusal)),
             ChangeOutcome::Done => {
                 Err(Status::internal("the leader returned no result for the join request"))
             }
@@ -74,46 +74,47 @@ impl MembershipService for MembershipRpc {
     }
 
     async fn propose(&self, request: Request<ProposeRequest>) -> Result<Response<ProposeResponse>, Status> {
-        let (name, region) = caller(&request)?;
-        self.check_cluster(&request.get_ref().cluster_id)?;
+        let (name, region) = authenticate_node(&request)?;
+        self.check_cluster_id(&request.get_ref().cluster_id)?;
         check_member(&self.core.view.borrow(), &name, &region)?;
-        let change: Change = parse(&request.get_ref().change)?;
-        let outcome = self.core.propose_as_leader(&change).await.map_err(status)?;
-        Ok(Response::new(ProposeResponse { outcome: payload(&outcome)? }))
+        let change: Change = decode_payload(&request.get_ref().change)?;
+        let outcome = self.core.propose_as_leader(&change).await.map_err(error_to_status)?;
+        Ok(Response::new(ProposeResponse { outcome: encode_payload(&outcome)? }))
     }
 
     async fn meet(&self, request: Request<MeetRequest>) -> Result<Response<MeetResponse>, Status> {
-        let (name, region) = caller(&request)?;
-        let MeetRequest { cluster_id, replica_id, announcements: told, epoch } = request.into_inner();
-        self.check_cluster(&cluster_id)?;
+        let (name, region) = authenticate_node(&request)?;
+        let MeetRequest { cluster_id, replica_id, announcements: received, epoch } = request.into_inner();
+        self.check_cluster_id(&cluster_id)?;
         let core = &self.core;
         let key_fingerprint =
-            core.local.key_fingerprint.map(KeyFingerprint::to_bytes).unwrap_or_default().into();
+            core.local_node.key_fingerprint.map(KeyFingerprint::to_bytes).unwrap_or_default().into();
         // Replica ID 0 identifies a caller that is not a member and only wants the key fingerprint.
         if replica_id == 0 {
             return Ok(Response::new(MeetResponse { key_fingerprint, ..MeetResponse::default() }));
         }
-        let caller = Caller { replica: replica_of(replica_id)?, name, region };
-        self.check_founded_once(&caller)?;
+        let caller = CallerIdentity { replica: parse_replica_id(replica_id)?, name, region };
+        self.check_not_duplicate_cluster(&caller)?;
         // A valid certificate is not enough to announce other nodes' addresses. A caller that is not a known
         // member may announce only its own address.
         let is_member = is_member(&core.view.borrow(), &caller, epoch)?;
-        let of_itself = |told: &Announcement| told.replica_id == replica_id;
-        let told = told.into_iter().filter(|told| is_member || of_itself(told)).collect();
-        core.meeting.hear(caller.replica, told);
-        let announcements = announcements(&core.meeting.book.borrow());
+        let is_about_caller = |received: &Announcement| received.replica_id == replica_id;
+        let received =
+            received.into_iter().filter(|received| is_member || is_about_caller(received)).collect();
+        core.address_exchange.receive_announcements(caller.replica, received);
+        let announcements = encode_announcements(&core.address_exchange.book.borrow());
         let replica_id = u32::from(core.replica.0);
         Ok(Response::new(MeetResponse { replica_id, key_fingerprint, announcements }))
     }
 
     async fn append_entries(&self, request: Request<RaftRequest>) -> Result<Response<RaftResponse>, Status> {
         let append = |rpc: openraft::raft::AppendEntriesRequest<_>| {
-            self.core.review_abstention(rpc.leader_commit);
+            self.core.end_abstention_if_caught_up(rpc.leader_commit);
             self.core.raft.append_entries(rpc)
         };
-        let answer = self.raft(&request, append).await?;
-        self.core.hear_leader();
-        Ok(answer)
+        let response = self.handle_raft_request(&request, append).await?;
+        self.core.record_leader_contact();
+        Ok(response)
     }
 
     async fn vote(&self, request: Request<RaftRequest>) -> Result<Response<RaftResponse>, Status> {
@@ -122,23 +123,23 @@ impl MembershipService for MembershipRpc {
                 "this node started from an old disk snapshot and does not vote yet",
             ));
         }
-        self.raft(&request, |rpc| self.core.raft.vote(rpc)).await
+        self.handle_raft_request(&request, |rpc| self.core.raft.vote(rpc)).await
     }
 
     async fn install_snapshot(
         &self,
         request: Request<RaftRequest>,
     ) -> Result<Response<RaftResponse>, Status> {
-        let answer = self.raft(&request, |rpc| self.core.raft.install_snapshot(rpc)).await?;
-        self.core.hear_leader();
-        Ok(answer)
+        let response = self.handle_raft_request(&request, |rpc| self.core.raft.install_snapshot(rpc)).await?;
+        self.core.record_leader_contact();
+        Ok(response)
     }
 }
 
 impl MembershipRpc {
     /// Authenticates the sender of a Raft request, passes the decoded payload to `handle`, and encodes the
     /// result.
-    async fn raft<Rpc, Answer>(
+    async fn handle_raft_request<Rpc, Answer>(
         &self,
         request: &Request<RaftRequest>,
         handle: impl FnOnce(Rpc) -> Answer,
@@ -148,30 +149,33 @@ impl MembershipRpc {
         Answer: Future,
         Answer::Output: Serialize,
     {
-        let (name, region) = caller(request)?;
-        self.check_cluster(&request.get_ref().cluster_id)?;
-        let caller = Caller { replica: replica_of(request.get_ref().replica_id)?, name, region };
+        let (name, region) = authenticate_node(request)?;
+        self.check_cluster_id(&request.get_ref().cluster_id)?;
+        let caller =
+            CallerIdentity { replica: parse_replica_id(request.get_ref().replica_id)?, name, region };
         let is_known = is_member(&self.core.view.borrow(), &caller, request.get_ref().epoch)?;
-        self.check_called(request.get_ref().to_replica_id)?;
-        self.check_founded_once(&caller)?;
-        if !is_known && !self.core.is_introduced(&caller) {
+        self.check_recipient(request.get_ref().to_replica_id)?;
+        self.check_not_duplicate_cluster(&caller)?;
+        if !is_known && !self.core.is_confirmed_member(&caller) {
             let message = format!(
                 "replica {} is unknown to this node, which is checking with other members",
                 caller.replica
             );
-            self.core.ask_about(caller);
+            self.core.verify_in_background(caller);
             return Err(Status::unavailable(message));
         }
-        let answer = handle(parse(&request.get_ref().payload)?).await;
-        Ok(Response::new(RaftResponse { payload: payload(&answer)? }))
+        let response = handle(decode_payload(&request.get_ref().payload)?).await;
+        Ok(Response::new(RaftResponse { payload: encode_payload(&response)? }))
     }
 
-    fn check_cluster(&self, theirs: &str) -> Result<(), Status> {
-        let ours = &self.core.local.cluster_id;
-        if theirs == ours {
+    fn check_cluster_id(&self, requested_id: &str) -> Result<(), Status> {
+        let local_id = &self.core.local_node.cluster_id;
+        if requested_id == local_id {
             return Ok(());
         }
-        Err(Status::failed_precondition(format!("this node belongs to cluster {ours:?}, not {theirs:?}")))
+        Err(Status::failed_precondition(format!(
+            "this node belongs to cluster {local_id:?}, not {requested_id:?}"
+        )))
     }
 
     /// Rejects a Raft request that is addressed to a different replica ID.
@@ -179,33 +183,39 @@ impl MembershipRpc {
     /// A node that rejoins after losing its disk has its former name and address, but not its former log or
     /// vote. If it also responded under its former ID, its log would count twice toward a majority, and it
     /// could vote twice in one term.
-    fn check_called(&self, called: u32) -> Result<(), Status> {
-        let ours = u32::from(self.core.replica.0);
-        if called == ours {
+    fn check_recipient(&self, recipient: u32) -> Result<(), Status> {
+        let local_id = u32::from(self.core.replica.0);
+        if recipient == local_id {
             return Ok(());
         }
-        Err(Status::failed_precondition(format!("this node is replica {ours}, not replica {called}")))
+        Err(Status::failed_precondition(format!("this node is replica {local_id}, not replica {recipient}")))
     }
 
     /// Rejects a new node whose cluster key differs from the cluster's key. An existing member is never
     /// rejected here, because the node that handles the request may be the one with the wrong key.
-    fn check_key(&self, candidate: &Candidate, theirs: Option<KeyFingerprint>) -> Result<(), Status> {
+    fn check_cluster_key(
+        &self,
+        candidate: &JoinCandidate,
+        candidate_key: Option<KeyFingerprint>,
+    ) -> Result<(), Status> {
         let view = self.core.view.borrow();
         let known = view.nodes.values().find(|node| node.store_id == candidate.store_id);
-        let cluster = view.cluster_key().or(self.core.local.key_fingerprint);
-        match (known, theirs, cluster) {
+        let cluster = view.cluster_key().or(self.core.local_node.key_fingerprint);
+        match (known, candidate_key, cluster) {
             // A member that sends no fingerprint runs an earlier release, which does not announce its
             // address. Take the address from its join request, so that an old announcement does not override
             // it.
             (Some(known), None, _) => {
-                let book = &self.core.meeting.book;
-                book.send_if_modified(|book| book.hear_unnumbered(known.replica, &candidate.address));
+                let book = &self.core.address_exchange.book;
+                book.send_if_modified(|book| {
+                    book.merge_unversioned_address(known.replica, &candidate.address)
+                });
                 Ok(())
             }
             (None, Some(node), Some(cluster)) if node != cluster => {
                 let refusal = Refusal::WrongClusterKey { node, cluster };
                 sojourn_base::warn!(name = candidate.name, region = candidate.region, %refusal, "rejected a node");
-                Err(refused(&refusal))
+                Err(rejection_status(&refusal))
             }
             _ => Ok(()),
         }
@@ -215,38 +225,39 @@ impl MembershipRpc {
     ///
     /// A cluster that has only ever had one node cannot have another member. A caller with another replica ID
     /// must therefore belong to an older cluster, which this node forgot when it lost its disk.
-    fn check_founded_once(&self, caller: &Caller) -> Result<(), Status> {
+    fn check_not_duplicate_cluster(&self, caller: &CallerIdentity) -> Result<(), Status> {
         let core = &self.core;
         // Read the committed state, because the view may not yet include a node that has just joined.
-        let state = core.states.borrow();
+        let state = core.committed_state.borrow();
         let is_alone = state.nodes.len() == 1 && state.nodes.contains_key(&core.replica);
         if !is_alone || state.nodes.contains_key(&caller.replica) {
             return Ok(());
         }
-        let (name, cluster_id) = (core.local.name.clone(), core.local.cluster_id.clone());
+        let name = core.local_node.name.clone();
+        let cluster_id = core.local_node.cluster_id.clone();
         let error = MembershipError::FoundedTwice { name, cluster_id, member: caller.name.clone() };
         let status = Status::failed_precondition(error.to_string());
-        core.verdict.send_replace(Some(error));
+        core.fatal_error.send_replace(Some(error));
         Err(status)
     }
 
     /// Builds the response to a successful join. Waits briefly so that the returned state includes the new
     /// node.
-    async fn welcome(&self, replica: ReplicaId) -> Result<Response<JoinResponse>, Status> {
+    async fn build_join_response(&self, replica: ReplicaId) -> Result<Response<JoinResponse>, Status> {
         let mut view = self.core.view.clone();
         let timeout = Duration::from_millis(self.core.config.heartbeat_ms * 2);
-        let heard = tokio::time::timeout(timeout, view.wait_for(|now| now.nodes.contains_key(&replica)));
+        let applied = tokio::time::timeout(timeout, view.wait_for(|now| now.nodes.contains_key(&replica)));
         // A timeout is harmless, because the leader replicates the full state to the new node anyway.
-        drop(heard.await);
+        drop(applied.await);
         // The state omits any rebalancing in progress. That is safe, because the new node serves nothing
         // until a later state activates it.
-        let state = ClusterState::of(&self.core.view.borrow());
-        Ok(Response::new(JoinResponse { replica_id: u32::from(replica.0), state: payload(&state)? }))
+        let state = ClusterState::from_view(&self.core.view.borrow());
+        Ok(Response::new(JoinResponse { replica_id: u32::from(replica.0), state: encode_payload(&state)? }))
     }
 }
 
 /// Returns the name and region in the calling node's certificate. Fails if the caller is not a node.
-pub(super) fn caller<T>(request: &Request<T>) -> Result<(String, String), Status> {
+pub(super) fn authenticate_node<T>(request: &Request<T>) -> Result<(String, String), Status> {
     match request.extensions().get::<PeerIdentity>() {
         Some(PeerIdentity::Node { name, region }) => Ok((name.clone(), region.clone())),
         Some(PeerIdentity::Client { .. }) => {
@@ -257,11 +268,11 @@ pub(super) fn caller<T>(request: &Request<T>) -> Result<(String, String), Status
 }
 
 fn check_member(view: &Membership, name: &str, region: &str) -> Result<(), Status> {
-    let mut of_caller = view.nodes.values().filter(|node| node.name == name && node.region == region);
+    let mut matching = view.nodes.values().filter(|node| node.name == name && node.region == region);
     // Check only the newest node with this name, because a removed node's name can be reused.
-    match of_caller.next_back() {
+    match matching.next_back() {
         Some(node) if node.state == NodeState::Removed => {
-            Err(refused(&Refusal::Removed { replica: node.replica }))
+            Err(rejection_status(&Refusal::Removed { replica: node.replica }))
         }
         Some(_) => Ok(()),
         None => Err(Status::permission_denied("only cluster members may propose changes")),
@@ -274,7 +285,7 @@ fn check_not_removed(view: &Membership, store_id: &str, epoch: u64) -> Result<()
     let is_removed = |node: &&Node| node.state == NodeState::Removed && node.store_id == store_id;
     match view.nodes.values().find(is_removed) {
         Some(node) if !sojourn_model::injected_bug!(RemovedNodeIsLetIn) => {
-            Err(removed(view, node.replica, epoch))
+            Err(removed_status(view, node.replica, epoch))
         }
         _ => Ok(()),
     }
@@ -284,16 +295,16 @@ fn check_not_removed(view: &Membership, store_id: &str, epoch: u64) -> Result<()
 ///
 /// If the caller's `epoch` is from a later majority recovery, the result is `UNAVAILABLE` instead. In that
 /// case the caller's membership wins, and this node will learn of its own removal.
-fn removed(view: &Membership, replica: ReplicaId, epoch: u64) -> Status {
-    if Lineage::of_epoch(epoch) > Lineage::of_epoch(view.epoch) {
+fn removed_status(view: &Membership, replica: ReplicaId, epoch: u64) -> Status {
+    if RecoveryGeneration::of_epoch(epoch) > RecoveryGeneration::of_epoch(view.epoch) {
         return Status::unavailable(
             "the caller has been through a majority recovery that this node was not part of",
         );
     }
-    refused(&Refusal::Removed { replica })
+    rejection_status(&Refusal::Removed { replica })
 }
 
-fn replica_of(id: u32) -> Result<ReplicaId, Status> {
+fn parse_replica_id(id: u32) -> Result<ReplicaId, Status> {
     let replica = u16::try_from(id).ok().filter(|id| (1..=REPLICA_ID_MAX).contains(id)).map(ReplicaId);
     replica.ok_or_else(|| Status::invalid_argument(format!("replica_id must be 1 to {REPLICA_ID_MAX}")))
 }
@@ -303,10 +314,10 @@ fn replica_of(id: u32) -> Result<ReplicaId, Status> {
 ///
 /// # Errors
 /// Fails if the replica was removed, or if its name or region differs from the caller's certificate.
-fn is_member(view: &Membership, caller: &Caller, epoch: u64) -> Result<bool, Status> {
+fn is_member(view: &Membership, caller: &CallerIdentity, epoch: u64) -> Result<bool, Status> {
     let Some(node) = view.nodes.get(&caller.replica) else { return Ok(false) };
     if node.state == NodeState::Removed {
-        return Err(removed(view, caller.replica, epoch));
+        return Err(removed_status(view, caller.replica, epoch));
     }
     if (&node.name, &node.region) != (&caller.name, &caller.region) {
         return Err(Status::permission_denied(
@@ -316,17 +327,17 @@ fn is_member(view: &Membership, caller: &Caller, epoch: u64) -> Result<bool, Sta
     Ok(true)
 }
 
-fn parse<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Status> {
+fn decode_payload<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Status> {
     disk::decode(bytes).map_err(|error| Status::invalid_argument(error.to_string()))
 }
 
-fn payload(value: &impl Serialize) -> Result<Bytes, Status> {
+fn encode_payload(value: &impl Serialize) -> Result<Bytes, Status> {
     disk::encode(value).map(Bytes::from).map_err(|error| Status::internal(error.to_string()))
 }
 
 /// Converts a rejection to a gRPC status. The status details contain the encoded rejection, so that the
 /// caller can decode it.
-pub(super) fn refused(refusal: &Refusal) -> Status {
+pub(super) fn rejection_status(refusal: &Refusal) -> Status {
     let code = match refusal {
         Refusal::NotFounded => Code::Unavailable,
         Refusal::NameTaken { .. } | Refusal::DiskTaken { .. } => Code::AlreadyExists,
@@ -337,9 +348,9 @@ pub(super) fn refused(refusal: &Refusal) -> Status {
     Status::with_details(code, refusal.to_string(), details.into())
 }
 
-fn status(error: MembershipError) -> Status {
+fn error_to_status(error: MembershipError) -> Status {
     match error {
-        MembershipError::Refused(refusal) => refused(&refusal),
+        MembershipError::Refused(refusal) => rejection_status(&refusal),
         MembershipError::RefusedByPeer { .. } => Status::permission_denied(error.to_string()),
         _ => Status::unavailable(error.to_string()),
     }

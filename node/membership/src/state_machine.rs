@@ -19,7 +19,7 @@ use super::{ChangeOutcome, ClusterState};
 
 /// The state that results from applying the Raft log.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(super) struct Applied {
+pub(super) struct AppliedState {
     /// The ID of the last applied log entry.
     pub(super) last: Option<LogId>,
     /// Raft's configuration of voters and learners.
@@ -37,42 +37,42 @@ pub(super) struct StoredSnapshot {
 ///
 /// Raft can build a local snapshot while it installs one from the leader. The older snapshot must not
 /// overwrite the newer one, because the log entries between them are gone.
-type Newest = Arc<Mutex<Option<LogId>>>;
+type NewestSnapshotId = Arc<Mutex<Option<LogId>>>;
 
 pub(super) struct StateMachine {
     disk: Disk,
-    newest: Newest,
-    applied: Applied,
-    states: watch::Sender<Arc<ClusterState>>,
+    newest_snapshot_id: NewestSnapshotId,
+    applied: AppliedState,
+    state_sender: watch::Sender<Arc<ClusterState>>,
 }
 
 /// Builds a Raft snapshot from the state that was applied when the builder was created.
 pub(super) struct SnapshotBuilder {
     disk: Disk,
-    newest: Newest,
-    applied: Applied,
+    newest_snapshot_id: NewestSnapshotId,
+    applied: AppliedState,
 }
 
 impl StateMachine {
     /// Loads the applied state from disk. Returns the state machine and a receiver that watches the cluster
     /// state.
     pub(super) async fn open(disk: Disk) -> Result<(Self, watch::Receiver<Arc<ClusterState>>), StoreError> {
-        let applied: Applied = disk.read(RaftKey::StateMachine).await?.unwrap_or_default();
+        let applied: AppliedState = disk.read(RaftKey::StateMachine).await?.unwrap_or_default();
         let stored: Option<StoredSnapshot> = disk.read(RaftKey::Snapshot).await?;
-        let newest = Arc::new(Mutex::new(stored.and_then(|stored| stored.meta.last_log_id)));
-        let (states, watch) = watch::channel(Arc::new(applied.state.clone()));
-        Ok((Self { disk, newest, applied, states }, watch))
+        let newest_snapshot_id = Arc::new(Mutex::new(stored.and_then(|stored| stored.meta.last_log_id)));
+        let (state_sender, watch) = watch::channel(Arc::new(applied.state.clone()));
+        Ok((Self { disk, newest_snapshot_id, applied, state_sender }, watch))
     }
 
     async fn persist(&self, snapshot: Option<&StoredSnapshot>) -> Result<(), StoreError> {
         let mut batch = Batch::default();
         disk::put(&mut batch, RaftKey::StateMachine, &self.applied)?;
         match snapshot {
-            Some(snapshot) => write_snapshot(&self.disk, &self.newest, batch, snapshot).await?,
+            Some(snapshot) => write_snapshot(&self.disk, &self.newest_snapshot_id, batch, snapshot).await?,
             None => self.disk.write(batch).await?,
         }
         // Publish only after the sync, so that no task acts on a state that a crash could undo.
-        self.states.send_replace(Arc::new(self.applied.state.clone()));
+        self.state_sender.send_replace(Arc::new(self.applied.state.clone()));
         Ok(())
     }
 }
@@ -80,26 +80,27 @@ impl StateMachine {
 /// Atomically writes `snapshot` together with `batch`. Writes nothing if a newer snapshot is already on disk.
 async fn write_snapshot(
     disk: &Disk,
-    newest: &Newest,
+    newest_snapshot_id: &NewestSnapshotId,
     mut batch: Batch,
     snapshot: &StoredSnapshot,
 ) -> Result<(), StoreError> {
     disk::put(&mut batch, RaftKey::Snapshot, snapshot)?;
-    let (newest, last) = (newest.clone(), snapshot.meta.last_log_id);
+    let newest_snapshot_id = newest_snapshot_id.clone();
+    let last = snapshot.meta.last_log_id;
     let write = move |store: &dyn Store| {
-        let mut newest = newest.lock();
-        if last < *newest {
+        let mut newest_snapshot_id = newest_snapshot_id.lock();
+        if last < *newest_snapshot_id {
             return Ok(());
         }
         store.apply(batch)?;
         store.sync()?;
-        *newest = last;
+        *newest_snapshot_id = last;
         Ok(())
     };
     disk.run(write).await
 }
 
-impl Applied {
+impl AppliedState {
     pub(super) fn apply(&mut self, entry: Entry) -> ChangeOutcome {
         self.last = Some(entry.log_id);
         let outcome = match entry.payload {
@@ -132,14 +133,15 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         I::IntoIter: OptionalSend,
     {
         let outcomes = entries.into_iter().map(|entry| self.applied.apply(entry)).collect();
-        let failed = |error| StorageIoError::write_state_machine(AnyError::new(&error));
-        self.persist(None).await.map_err(failed)?;
+        let to_storage_error = |error| StorageIoError::write_state_machine(AnyError::new(&error));
+        self.persist(None).await.map_err(to_storage_error)?;
         Ok(outcomes)
     }
 
     async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
-        let (disk, newest) = (self.disk.clone(), self.newest.clone());
-        SnapshotBuilder { disk, newest, applied: self.applied.clone() }
+        let disk = self.disk.clone();
+        let newest_snapshot_id = self.newest_snapshot_id.clone();
+        SnapshotBuilder { disk, newest_snapshot_id, applied: self.applied.clone() }
     }
 
     async fn begin_receiving_snapshot(&mut self) -> Result<Box<Cursor<Vec<u8>>>, StorageError> {
@@ -151,37 +153,43 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         meta: &SnapshotMeta,
         snapshot: Box<Cursor<Vec<u8>>>,
     ) -> Result<(), StorageError> {
-        let failed = |error| StorageIoError::write_snapshot(Some(meta.signature()), AnyError::new(&error));
-        let state: ClusterState = disk::decode(snapshot.get_ref()).map_err(failed)?;
+        let to_storage_error =
+            |error| StorageIoError::write_snapshot(Some(meta.signature()), AnyError::new(&error));
+        let state: ClusterState = disk::decode(snapshot.get_ref()).map_err(to_storage_error)?;
         let stored = StoredSnapshot { meta: meta.clone(), state: state.clone() };
-        self.applied = Applied { last: meta.last_log_id, membership: meta.last_membership.clone(), state };
-        self.persist(Some(&stored)).await.map_err(failed)?;
+        self.applied =
+            AppliedState { last: meta.last_log_id, membership: meta.last_membership.clone(), state };
+        self.persist(Some(&stored)).await.map_err(to_storage_error)?;
         Ok(())
     }
 
     async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot>, StorageError> {
-        let failed = |error: StoreError| StorageIoError::read_snapshot(None, AnyError::new(&error));
-        let stored: Option<StoredSnapshot> = self.disk.read(RaftKey::Snapshot).await.map_err(failed)?;
-        let opened = |stored: StoredSnapshot| {
+        let to_storage_error = |error: StoreError| StorageIoError::read_snapshot(None, AnyError::new(&error));
+        let stored: Option<StoredSnapshot> =
+            self.disk.read(RaftKey::Snapshot).await.map_err(to_storage_error)?;
+        let to_snapshot = |stored: StoredSnapshot| {
             let bytes = disk::encode(&stored.state)?;
             Ok(Snapshot { meta: stored.meta, snapshot: Box::new(Cursor::new(bytes)) })
         };
-        Ok(stored.map(opened).transpose().map_err(failed)?)
+        Ok(stored.map(to_snapshot).transpose().map_err(to_storage_error)?)
     }
 }
 
 impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
     async fn build_snapshot(&mut self) -> Result<Snapshot, StorageError> {
-        let failed = |error: StoreError| StorageIoError::write_snapshot(None, AnyError::new(&error));
+        let to_storage_error =
+            |error: StoreError| StorageIoError::write_snapshot(None, AnyError::new(&error));
         let snapshot_id = self.applied.last.map_or_else(|| "empty".to_owned(), |last| last.to_string());
         let meta = SnapshotMeta {
             last_log_id: self.applied.last,
             last_membership: self.applied.membership.clone(),
             snapshot_id,
         };
-        let bytes = disk::encode(&self.applied.state).map_err(failed)?;
+        let bytes = disk::encode(&self.applied.state).map_err(to_storage_error)?;
         let stored = StoredSnapshot { meta: meta.clone(), state: self.applied.state.clone() };
-        write_snapshot(&self.disk, &self.newest, Batch::default(), &stored).await.map_err(failed)?;
+        write_snapshot(&self.disk, &self.newest_snapshot_id, Batch::default(), &stored)
+            .await
+            .map_err(to_storage_error)?;
         Ok(Snapshot { meta, snapshot: Box::new(Cursor::new(bytes)) })
     }
 }
@@ -199,22 +207,22 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_snapshot_that_was_begun_earlier_does_not_replace_an_installed_one() {
+    async fn older_snapshot_does_not_overwrite_installed_snapshot() {
         let store: Arc<dyn Store> = Arc::new(SimDisk::default().open());
         let disk = || Disk::new(store.clone(), Environment::real().spawn);
         let (mut machine, _states) = StateMachine::open(disk()).await.unwrap();
         machine.applied.last = Some(log_id(3));
-        let mut late = machine.get_snapshot_builder().await;
+        let mut stale_builder = machine.get_snapshot_builder().await;
         let last_log_id = Some(log_id(9));
         let meta = SnapshotMeta { last_log_id, snapshot_id: "9".into(), ..SnapshotMeta::default() };
         let state = disk::encode(&ClusterState::default()).unwrap();
         machine.install_snapshot(&meta, Box::new(Cursor::new(state))).await.unwrap();
-        late.build_snapshot().await.unwrap();
-        let held = machine.get_current_snapshot().await.unwrap().unwrap();
-        assert_eq!(held.meta.last_log_id, last_log_id);
-        let (mut again, _states) = StateMachine::open(disk()).await.unwrap();
-        late.build_snapshot().await.unwrap();
-        assert_eq!(again.get_current_snapshot().await.unwrap().unwrap().meta.last_log_id, last_log_id);
-        assert_eq!(again.applied_state().await.unwrap().0, last_log_id);
+        stale_builder.build_snapshot().await.unwrap();
+        let current = machine.get_current_snapshot().await.unwrap().unwrap();
+        assert_eq!(current.meta.last_log_id, last_log_id);
+        let (mut reopened, _states) = StateMachine::open(disk()).await.unwrap();
+        stale_builder.build_snapshot().await.unwrap();
+        assert_eq!(reopened.get_current_snapshot().await.unwrap().unwrap().meta.last_log_id, last_log_id);
+        assert_eq!(reopened.applied_state().await.unwrap().0, last_log_id);
     }
 }

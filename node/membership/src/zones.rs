@@ -11,28 +11,35 @@ use sojourn_model::session::ReplicaId;
 
 use super::{AddressBook, Change, Node, NodeState, Refusal};
 
-fn members(nodes: &BTreeMap<ReplicaId, Node>) -> impl Iterator<Item = &Node> {
+fn current_members(nodes: &BTreeMap<ReplicaId, Node>) -> impl Iterator<Item = &Node> {
     nodes.values().filter(|node| node.state != NodeState::Removed)
 }
 
-fn are_in_use(nodes: &BTreeMap<ReplicaId, Node>) -> bool {
-    members(nodes).any(|node| !node.zone.is_empty())
+fn are_zones_in_use(nodes: &BTreeMap<ReplicaId, Node>) -> bool {
+    current_members(nodes).any(|node| !node.zone.is_empty())
 }
 
 /// Removes the zone from a join request unless every member supports zones. The joining node repeats its
 /// request until the zone is committed.
-pub(super) fn withhold(change: &mut Change, nodes: &BTreeMap<ReplicaId, Node>, book: &AddressBook) {
+pub(super) fn strip_unsupported_zone(
+    change: &mut Change,
+    nodes: &BTreeMap<ReplicaId, Node>,
+    book: &AddressBook,
+) {
     if let Change::Join(candidate) = change
-        && !are_in_use(nodes)
-        && !members(nodes).all(|node| book.supports_zones(node.replica))
+        && !are_zones_in_use(nodes)
+        && !current_members(nodes).all(|node| book.supports_zones(node.replica))
     {
         candidate.zone.clear();
     }
 }
 
 /// Rejects a joining node that does not support zones, if the cluster already uses them.
-pub(super) fn check_joiner(nodes: &BTreeMap<ReplicaId, Node>, supports_zones: bool) -> Result<(), Refusal> {
-    if supports_zones || !are_in_use(nodes) {
+pub(super) fn check_zone_support(
+    nodes: &BTreeMap<ReplicaId, Node>,
+    supports_zones: bool,
+) -> Result<(), Refusal> {
+    if supports_zones || !are_zones_in_use(nodes) {
         return Ok(());
     }
     let rule =
@@ -43,36 +50,37 @@ pub(super) fn check_joiner(nodes: &BTreeMap<ReplicaId, Node>, supports_zones: bo
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Announcement, Candidate, ClusterState};
+    use crate::{Announcement, ClusterState, JoinCandidate};
 
-    fn candidate(name: &str, zone: &str) -> Candidate {
-        let (region, address) = ("eu".into(), format!("{name}:1"));
+    fn candidate(name: &str, zone: &str) -> JoinCandidate {
+        let region = "eu".into();
+        let address = format!("{name}:1");
         let (name, store_id, zone) = (name.into(), name.into(), zone.into());
-        Candidate { name, region, address, weight: 1, zone, store_id, keeps_weight: false }
+        JoinCandidate { name, region, address, weight: 1, zone, store_id, keeps_weight: false }
     }
 
     #[test]
-    fn zones_and_earlier_releases_never_meet() {
+    fn zones_are_never_mixed_with_releases_that_lack_support() {
         let node = candidate("a", "");
-        let found =
+        let bootstrap =
             Change::Found { cluster_id: "c".into(), partition_count: 4, replicas_per_region: 3, node };
-        let (state, _) = ClusterState::default().apply(&found);
+        let (state, _) = ClusterState::default().apply(&bootstrap);
         let mut book = AddressBook::default();
         let announced =
             |supports_zones| Announcement { address: "a:1".into(), number: 1, key: None, supports_zones };
         let joined = |book: &AddressBook| {
             let mut join = Change::Join(candidate("b", "z1"));
-            withhold(&mut join, &state.nodes, book);
+            strip_unsupported_zone(&mut join, &state.nodes, book);
             state.clone().apply(&join).0.nodes
         };
 
-        book.hear(ReplicaId(1), announced(false));
+        book.merge_announcement(ReplicaId(1), announced(false));
         assert_eq!(joined(&book)[&ReplicaId(2)].zone, "");
-        assert_eq!(check_joiner(&joined(&book), false), Ok(()));
+        assert_eq!(check_zone_support(&joined(&book), false), Ok(()));
 
-        book.hear(ReplicaId(1), announced(true));
+        book.merge_announcement(ReplicaId(1), announced(true));
         assert_eq!(joined(&book)[&ReplicaId(2)].zone, "z1");
-        assert!(check_joiner(&joined(&book), false).is_err());
-        assert_eq!(check_joiner(&joined(&book), true), Ok(()));
+        assert!(check_zone_support(&joined(&book), false).is_err());
+        assert_eq!(check_zone_support(&joined(&book), true), Ok(()));
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::session::codec::excerpt::Parts;
+use crate::session::codec::excerpt::EntrySelection;
 use crate::session::{AuthBlock, Dot, Generation, Name, SecretHash, Session, Value};
 
 /// A write operation on one session.
@@ -51,11 +51,11 @@ impl Command {
     }
 
     /// Returns the session fields that this command reads or writes, or `None` if it needs the whole session.
-    pub fn parts(&self) -> Option<Parts<'_>> {
+    pub fn accessed_parts(&self) -> Option<EntrySelection<'_>> {
         match self {
-            Self::Touch => Some(Parts::default()),
-            Self::Update(update) => update.changes.parts(&update.expected),
-            Self::Key(KeyWrite { action: KeyAction::Change, changes, .. }) => changes.parts(&[]),
+            Self::Touch => Some(EntrySelection::default()),
+            Self::Update(update) => update.changes.accessed_parts(&update.expected),
+            Self::Key(KeyWrite { action: KeyAction::Change, changes, .. }) => changes.accessed_parts(&[]),
             _ => None,
         }
     }
@@ -64,7 +64,7 @@ impl Command {
 impl Changes {
     /// Returns the session fields that these changes and the preconditions in `expected` access, or `None` if
     /// the changes replace the login.
-    fn parts<'c>(&'c self, expected: &'c [Expectation]) -> Option<Parts<'c>> {
+    fn accessed_parts<'c>(&'c self, expected: &'c [Expectation]) -> Option<EntrySelection<'c>> {
         let Changes { set_attributes, remove_attributes, add_counters, change_sets, set_auth } = self;
         let attributes = (set_attributes.iter().map(|(name, _)| name))
             .chain(remove_attributes)
@@ -77,16 +77,16 @@ impl Changes {
             members.dedup();
             members
         });
-        set_auth.is_none().then(|| Parts {
+        set_auth.is_none().then(|| EntrySelection {
             members,
-            attributes: ascending(attributes),
-            counters: ascending(add_counters.iter().map(|(name, _)| name)),
-            sets: ascending(change_sets.iter().map(|change| &change.name)),
+            attributes: sorted_unique_names(attributes),
+            counters: sorted_unique_names(add_counters.iter().map(|(name, _)| name)),
+            sets: sorted_unique_names(change_sets.iter().map(|change| &change.name)),
         })
     }
 }
 
-fn ascending<'c>(names: impl Iterator<Item = &'c Name>) -> Vec<&'c str> {
+fn sorted_unique_names<'c>(names: impl Iterator<Item = &'c Name>) -> Vec<&'c str> {
     let mut names: Vec<_> = names.map(|name| &**name).filter(|name| !name.is_empty()).collect();
     names.sort_unstable();
     names.dedup();
@@ -115,7 +115,7 @@ pub enum KeyAction {
     /// Changes the content of the generation that the writer read.
     Change,
     /// Starts a new generation of the key.
-    Begin(KeyBirth),
+    Begin(NewGeneration),
     /// Deletes the key. This writes a tombstone even if this replica has no record of the key.
     Delete {
         /// The key's namespace.
@@ -128,23 +128,23 @@ pub enum KeyAction {
 
 /// The properties that are fixed when a new generation of a Redis key starts.
 #[derive(Debug, Clone)]
-pub struct KeyBirth {
+pub struct NewGeneration {
     /// The key's namespace.
     pub namespace: Arc<str>,
     /// How the new generation relates to the generation that the writer read.
-    pub succession: Succession,
+    pub succession: GenerationCause,
     /// The TTL in milliseconds, unless [`KeyWrite::ttl`] overrides it.
     pub idle_timeout_ms: u64,
     /// The maximum lifetime of the generation, in milliseconds.
     pub absolute_timeout_ms: u64,
     /// Two bits in which the Redis front end stores the key's logout rule. They become
-    /// [`crate::session::Birth::tag`].
+    /// [`crate::session::CreationMetadata::tag`].
     pub tag: u8,
 }
 
 /// The reason why a new generation of a Redis key starts, which determines its generation number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Succession {
+pub enum GenerationCause {
     /// The key is created without a generation number, so that the previous release can read the record.
     SingleUse,
     /// The key is created because it was absent.

@@ -196,11 +196,11 @@ mod tests {
     }
 
     #[test]
-    fn one_is_active_in_its_own_thread() {
+    fn activation_affects_only_one_bug_and_thread() {
         activate(Some(InjectedBug::AcknowledgeBeforeSync));
         assert!(is_active(InjectedBug::AcknowledgeBeforeSync) && !is_active(InjectedBug::VectorSkipsHoles));
-        let elsewhere = std::thread::spawn(|| is_active(InjectedBug::AcknowledgeBeforeSync));
-        assert!(!elsewhere.join().unwrap());
+        let other_thread = std::thread::spawn(|| is_active(InjectedBug::AcknowledgeBeforeSync));
+        assert!(!other_thread.join().unwrap());
         activate(None);
         assert!(!is_active(InjectedBug::AcknowledgeBeforeSync));
     }

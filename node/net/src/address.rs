@@ -20,7 +20,7 @@ pub fn split_address(address: &str) -> Option<(&str, u16)> {
 /// Returns a description of the expected format. If an IPv6 address lacks its brackets or port, the
 /// description includes the corrected address.
 pub fn check_address(address: &str) -> Result<(), String> {
-    if let Some(spelling) = with_brackets(address) {
+    if let Some(spelling) = suggest_ipv6_form(address) {
         return Err(format!("host:port, with an IPv6 address in brackets, as in {spelling:?}"));
     }
     split_address(address).map(drop).ok_or_else(|| "host:port".to_owned())
@@ -28,7 +28,7 @@ pub fn check_address(address: &str) -> Result<(), String> {
 
 /// Returns the corrected form of an IPv6 address that lacks its brackets or port. Returns `None` for any
 /// other input.
-fn with_brackets(address: &str) -> Option<String> {
+fn suggest_ipv6_form(address: &str) -> Option<String> {
     let is_v6 = |host: &str| host.split('%').next().is_some_and(|host| host.parse::<Ipv6Addr>().is_ok());
     if let Some((host, port)) = address.rsplit_once(':')
         && port.parse::<u16>().is_ok()
@@ -45,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn hosts_and_ports_are_told_apart() {
+    fn splits_host_and_port() {
         assert_eq!(split_address("eu-1.example:7001"), Some(("eu-1.example", 7001)));
         assert_eq!(split_address("127.0.0.1:0"), Some(("127.0.0.1", 0)));
         assert_eq!(split_address("[2001:db8::1]:7001"), Some(("2001:db8::1", 7001)));
@@ -59,7 +59,7 @@ mod tests {
     }
 
     #[test]
-    fn an_ipv6_address_without_brackets_or_port_is_refused_with_its_right_spelling() {
+    fn rejects_malformed_ipv6_address_and_suggests_correction() {
         let allowed = |address| check_address(address).unwrap_err();
         let right = "host:port, with an IPv6 address in brackets, as in ";
         assert_eq!(allowed("::1:21409"), format!("{right}\"[::1]:21409\""));

@@ -37,30 +37,30 @@ pub async fn connect(address: &str) -> io::Result<TcpStream> {
 /// # Errors
 /// Returns the first error if all attempts fail.
 pub async fn connect_first(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
-    let mut waiting = in_turn(addresses).into_iter();
+    let mut untried = interleave_families(addresses).into_iter();
     let mut attempts = FuturesUnordered::new();
-    let mut reason = None;
+    let mut first_error = None;
     loop {
-        attempts.extend(waiting.next().map(TcpStream::connect));
+        attempts.extend(untried.next().map(TcpStream::connect));
         // Returning drops `attempts`, which cancels the attempts that are still in progress.
         tokio::select! {
             biased;
-            ended = attempts.next() => match ended {
+            completed = attempts.next() => match completed {
                 Some(Ok(stream)) => return Ok(stream),
-                Some(Err(error)) => drop(reason.get_or_insert(error)),
+                Some(Err(error)) => drop(first_error.get_or_insert(error)),
                 None => {
                     let none = || io::Error::new(io::ErrorKind::NotFound, "the host name did not resolve to any address");
-                    return Err(reason.unwrap_or_else(none));
+                    return Err(first_error.unwrap_or_else(none));
                 }
             },
-            () = tokio::time::sleep(ATTEMPT_DELAY), if waiting.len() > 0 => {}
+            () = tokio::time::sleep(ATTEMPT_DELAY), if untried.len() > 0 => {}
         }
     }
 }
 
 /// Reorders addresses so that IPv6 and IPv4 alternate, starting with the family of the first address (RFC
 /// 8305, section 4).
-fn in_turn(addresses: Vec<SocketAddr>) -> Vec<SocketAddr> {
+fn interleave_families(addresses: Vec<SocketAddr>) -> Vec<SocketAddr> {
     let is_first_v6 = addresses.first().is_some_and(SocketAddr::is_ipv6);
     let (first, second): (Vec<_>, Vec<_>) =
         addresses.into_iter().partition(|address| address.is_ipv6() == is_first_v6);
@@ -71,16 +71,19 @@ fn in_turn(addresses: Vec<SocketAddr>) -> Vec<SocketAddr> {
 
 #[cfg(test)]
 mod tests {
-    use super::in_turn;
+    use super::interleave_families;
 
     #[test]
-    fn the_families_take_turns_in_the_order_of_the_resolver() {
+    fn interleaves_address_families_in_resolver_order() {
         let order = |addresses: &[&str]| -> Vec<String> {
             let addresses = addresses.iter().map(|address| address.parse().unwrap()).collect();
-            in_turn(addresses).iter().map(ToString::to_string).collect()
+            interleave_families(addresses).iter().map(ToString::to_string).collect()
         };
-        let (a, b, c) = ("[::1]:1", "[::2]:1", "[::3]:1");
-        let (x, y) = ("127.0.0.1:1", "127.0.0.2:1");
+        let a = "[::1]:1";
+        let b = "[::2]:1";
+        let c = "[::3]:1";
+        let x = "127.0.0.1:1";
+        let y = "127.0.0.2:1";
         assert_eq!(order(&[a, b, c, x, y]), [a, x, b, y, c]);
         assert_eq!(order(&[x, a, b]), [x, a, b]);
         assert_eq!(order(&[x, y]), [x, y]);

@@ -14,7 +14,7 @@ use tokio::io::{AsyncBufRead, AsyncBufReadExt};
 
 /// How often a connection attempt schedules a wakeup. The attempt counts as suspended if a wakeup is more
 /// than one interval late.
-const TICK: Duration = Duration::from_millis(100);
+const WAKEUP_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Connects by running `attempt` with a timeout, and dials again if the attempt went stale while nothing
 /// polled it.
@@ -33,9 +33,10 @@ where
     Attempt: Future<Output = io::Result<Stream>>,
 {
     loop {
-        let (outcome, was_suspended) = watched(tokio::time::timeout(timeout, attempt())).await;
-        let late = |_| Err(io::Error::new(io::ErrorKind::TimedOut, "the connection attempt timed out"));
-        let mut outcome = outcome.unwrap_or_else(late);
+        let (outcome, was_suspended) =
+            await_detecting_suspension(tokio::time::timeout(timeout, attempt())).await;
+        let timed_out = |_| Err(io::Error::new(io::ErrorKind::TimedOut, "the connection attempt timed out"));
+        let mut outcome = outcome.unwrap_or_else(timed_out);
         if !was_suspended || outcome.as_mut().is_ok_and(is_open) {
             return outcome;
         }
@@ -47,12 +48,13 @@ where
     clippy::disallowed_methods,
     reason = "the delay of a timer, by the timers' clock, which a simulation controls"
 )]
-async fn watched<T>(future: impl Future<Output = T>) -> (T, bool) {
-    let (mut future, mut was_suspended) = (pin!(future), false);
+async fn await_detecting_suspension<T>(future: impl Future<Output = T>) -> (T, bool) {
+    let mut future = pin!(future);
+    let mut was_suspended = false;
     loop {
-        let due = tokio::time::Instant::now() + TICK;
-        let output = tokio::time::timeout_at(due, &mut future).await;
-        was_suspended |= due.elapsed() > TICK;
+        let wakeup_at = tokio::time::Instant::now() + WAKEUP_INTERVAL;
+        let output = tokio::time::timeout_at(wakeup_at, &mut future).await;
+        was_suspended |= wakeup_at.elapsed() > WAKEUP_INTERVAL;
         if let Ok(output) = output {
             return (output, was_suspended);
         }
@@ -93,7 +95,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_suspended_attempt_counts_only_if_its_connection_is_open() {
+    async fn redials_unless_suspended_attempt_has_open_connection() {
         assert_eq!(dial(2, Some("first"), 1).await, Some("first"));
         assert_eq!(dial(2, None, 1).await, Some("second"), "refused");
         assert_eq!(dial(2, Some(""), 1).await, Some("second"), "closed");
@@ -101,7 +103,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn an_attempt_that_a_call_waits_for_is_the_only_one() {
+    async fn does_not_redial_attempt_that_was_never_suspended() {
         assert_eq!(dial(2, Some("first"), 0).await, Some("first"));
         assert_eq!(dial(2, None, 0).await, None, "refused");
         assert_eq!(dial(9, Some("first"), 0).await, None, "too slow");

@@ -11,17 +11,17 @@ use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
 /// The time limit for connecting. It is far shorter than the minutes that the operating system waits for an
 /// unresponsive address.
-const PATIENCE: Duration = Duration::from_secs(10);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A listener that never responds to new connections, like a host behind a firewall. It works by filling its
 /// accept backlog.
-struct Silent {
+struct UnresponsiveListener {
     address: SocketAddr,
     _listener: TcpListener,
-    _waiting: Vec<TcpStream>,
+    _backlog: Vec<TcpStream>,
 }
 
-impl Silent {
+impl UnresponsiveListener {
     async fn new() -> Self {
         let socket = TcpSocket::new_v4().unwrap();
         socket.bind(SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0)).unwrap();
@@ -33,25 +33,28 @@ impl Silent {
         {
             waiting.push(taken.unwrap());
         }
-        Self { address, _listener: listener, _waiting: waiting }
+        Self { address, _listener: listener, _backlog: waiting }
     }
 }
 
-async fn in_time(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
-    tokio::time::timeout(PATIENCE, connect_first(addresses)).await.expect("no address was tried in time")
+async fn connect_with_timeout(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
+    tokio::time::timeout(CONNECT_TIMEOUT, connect_first(addresses))
+        .await
+        .expect("no address was tried in time")
 }
 
 #[tokio::test]
-async fn silent_addresses_do_not_keep_from_the_one_that_answers() {
-    let (first, second) = (Silent::new().await, Silent::new().await);
+async fn falls_back_past_unresponsive_addresses() {
+    let first = UnresponsiveListener::new().await;
+    let second = UnresponsiveListener::new().await;
     let node = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = node.local_addr().unwrap();
-    let stream = in_time(vec![first.address, second.address, address]).await.unwrap();
+    let stream = connect_with_timeout(vec![first.address, second.address, address]).await.unwrap();
     assert_eq!(stream.peer_addr().unwrap(), address);
 }
 
 #[tokio::test]
-async fn an_address_that_refuses_is_passed_over_at_once_and_told_if_all_fail() {
+async fn skips_refused_address_and_reports_error_if_all_fail() {
     // A socket that is bound but not listening refuses connections, and keeps other listeners from taking its
     // port.
     let bound = TcpSocket::new_v4().unwrap();
@@ -59,13 +62,16 @@ async fn an_address_that_refuses_is_passed_over_at_once_and_told_if_all_fail() {
     let closed = bound.local_addr().unwrap();
     let node = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = node.local_addr().unwrap();
-    assert_eq!(in_time(vec![closed, address]).await.unwrap().peer_addr().unwrap(), address);
-    assert_eq!(in_time(vec![closed, closed]).await.unwrap_err().kind(), io::ErrorKind::ConnectionRefused);
-    assert_eq!(in_time(Vec::new()).await.unwrap_err().kind(), io::ErrorKind::NotFound);
+    assert_eq!(connect_with_timeout(vec![closed, address]).await.unwrap().peer_addr().unwrap(), address);
+    assert_eq!(
+        connect_with_timeout(vec![closed, closed]).await.unwrap_err().kind(),
+        io::ErrorKind::ConnectionRefused
+    );
+    assert_eq!(connect_with_timeout(Vec::new()).await.unwrap_err().kind(), io::ErrorKind::NotFound);
 }
 
 #[tokio::test]
-async fn names_and_addresses_are_connected_to() {
+async fn connects_by_host_name_or_ip_address() {
     let node = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = node.local_addr().unwrap().port();
     for host in ["127.0.0.1", "localhost"] {

@@ -5,13 +5,13 @@
 use std::net::IpAddr;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Address {
+pub(super) struct HostPort {
     /// A host name or an IP address. IPv6 addresses have no brackets.
     pub(super) host: String,
     pub(super) port: u16,
 }
 
-impl Address {
+impl HostPort {
     /// Parses `host:port`.
     pub(super) fn parse(address: &str) -> Option<Self> {
         let (host, port) = address.rsplit_once(':')?;
@@ -28,12 +28,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn hosts_have_the_form_that_clients_connect_to() {
+    fn parse_strips_brackets_and_unmaps_ipv4_addresses() {
         for (address, host) in
             [("eu-1.example:7", "eu-1.example"), ("[::1]:7", "::1"), ("[::ffff:10.0.0.1]:7", "10.0.0.1")]
         {
-            assert_eq!(Address::parse(address), Some(Address { host: host.to_owned(), port: 7 }));
+            assert_eq!(HostPort::parse(address), Some(HostPort { host: host.to_owned(), port: 7 }));
         }
-        assert_eq!(Address::parse(""), None);
+        assert_eq!(HostPort::parse(""), None);
     }
 }

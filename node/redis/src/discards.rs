@@ -6,13 +6,13 @@ use parking_lot::Mutex;
 use sojourn_base::telemetry::{Counters, DiscardRule};
 use sojourn_config::AfterDelete;
 
-const LOG_EVERY: Duration = Duration::from_secs(10);
+const LOG_INTERVAL_MIN: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
 pub(super) struct DiscardLog {
     /// The monotonic time of the last log message for each rule: `if_seen_absent` at index 0, and `never` at
     /// index 1.
-    logged_at: Mutex<[Option<Duration>; 2]>,
+    last_logged_at: Mutex<[Option<Duration>; 2]>,
 }
 
 impl DiscardLog {
@@ -20,8 +20,8 @@ impl DiscardLog {
         let is_never = rule == AfterDelete::Never;
         let rule = if is_never { DiscardRule::Never } else { DiscardRule::IfSeenAbsent };
         counters.redis().add_discarded(rule);
-        let logged_at = &mut self.logged_at.lock()[usize::from(is_never)];
-        if logged_at.is_none_or(|at| now.saturating_sub(at) >= LOG_EVERY) {
+        let logged_at = &mut self.last_logged_at.lock()[usize::from(is_never)];
+        if logged_at.is_none_or(|at| now.saturating_sub(at) >= LOG_INTERVAL_MIN) {
             *logged_at = Some(now);
             let total = counters.redis().discarded(rule);
             sojourn_base::info!(

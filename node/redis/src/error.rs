@@ -5,16 +5,16 @@ use sojourn_base::status::{Failure, Reason};
 use super::protocol::Reply;
 
 /// The result of a Redis command. `Err` contains the error reply for the client.
-pub(super) type Answer<T = Reply> = Result<T, Reply>;
+pub(super) type CommandResult<T = Reply> = Result<T, Reply>;
 
-pub(super) const LOADING: &str = "LOADING Redis is loading the dataset in memory";
-pub(super) const TOO_MANY_CLIENTS: &str = "ERR max number of clients reached";
-pub(super) const SYNTAX: &str = "ERR syntax error";
-pub(super) const NOT_AN_INTEGER: &str = "ERR value is not an integer or out of range";
-pub(super) const WRONG_TYPE: &str = "WRONGTYPE Operation against a key holding the wrong kind of value";
+pub(super) const LOADING_ERROR: &str = "LOADING Redis is loading the dataset in memory";
+pub(super) const TOO_MANY_CLIENTS_ERROR: &str = "ERR max number of clients reached";
+pub(super) const SYNTAX_ERROR: &str = "ERR syntax error";
+pub(super) const NOT_AN_INTEGER_ERROR: &str = "ERR value is not an integer or out of range";
+pub(super) const WRONG_TYPE_ERROR: &str = "WRONGTYPE Operation against a key holding the wrong kind of value";
 
 /// Returns `Err` with an error reply. `message` must start with a Redis error code, such as `ERR`.
-pub(super) fn error<T>(message: impl Into<String>) -> Answer<T> {
+pub(super) fn error<T>(message: impl Into<String>) -> CommandResult<T> {
     Err(Reply::Error(message.into()))
 }
 

@@ -5,21 +5,21 @@ use std::time::Duration;
 
 use sojourn_base::env::{Connection, Endpoints, Environment, Listener};
 use sojourn_base::security::NodeTls;
-use sojourn_base::transport::{EvictingSlots, Slot};
+use sojourn_base::transport::{ConnectionSlot, EvictingSlots};
 use sojourn_config::RedisConfig;
 use tokio::io::AsyncWriteExt;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_rustls::TlsAcceptor;
 
-use super::address::Address;
-use super::error::TOO_MANY_CLIENTS;
+use super::address::HostPort;
+use super::error::TOO_MANY_CLIENTS_ERROR;
 
 /// The delay after a failed `accept`, for example when the process is out of file descriptors.
-const ACCEPT_RETRY: Duration = Duration::from_millis(50);
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The maximum number of rejected clients that are sent an error concurrently. Additional clients are
 /// disconnected without an error.
-const REJECTIONS_MAX: usize = 128;
+const CONCURRENT_REJECTIONS_MAX: usize = 128;
 const REJECTION_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The listener on the Redis port. It enforces the connection limit and, if configured, TLS.
@@ -28,33 +28,33 @@ pub struct RedisListener {
     pub(super) env: Environment,
     /// The TLS configuration, or `None` if the port accepts plaintext connections.
     tls: Option<NodeTls>,
-    slots: Arc<Semaphore>,
+    connection_slots: Arc<Semaphore>,
     rejection_slots: Arc<Semaphore>,
     /// Limits the number of connections that have not authenticated yet. `None` if no passwords are
     /// configured.
-    anonymous_slots: Option<Arc<EvictingSlots>>,
+    unauthenticated_slots: Option<Arc<EvictingSlots>>,
 }
 
 /// An accepted connection before its TLS handshake.
-pub(super) struct Incoming {
+pub(super) struct IncomingConnection {
     stream: Box<dyn Connection>,
     endpoints: Endpoints,
     tls: Option<NodeTls>,
-    slot: OwnedSemaphorePermit,
-    anonymous_slots: Option<Arc<EvictingSlots>>,
+    connection_slot: OwnedSemaphorePermit,
+    unauthenticated_slots: Option<Arc<EvictingSlots>>,
 }
 
 /// A connection that is ready for commands.
-pub(super) struct Established {
+pub(super) struct EstablishedConnection {
     pub(super) stream: Box<dyn Connection>,
     /// The address that the client used to reach this node.
-    pub(super) address: Address,
-    pub(super) peer: String,
+    pub(super) local_address: HostPort,
+    pub(super) peer_address: String,
     /// The connection's slot in the limit on unauthenticated connections. It is released when the client
     /// authenticates.
-    pub(super) anonymous: Option<Slot>,
+    pub(super) unauthenticated_slot: Option<ConnectionSlot>,
     /// Counts the connection against `redis.connections_max` until the permit is dropped.
-    pub(super) _slot: OwnedSemaphorePermit,
+    pub(super) _connection_slot: OwnedSemaphorePermit,
 }
 
 impl RedisListener {
@@ -65,34 +65,36 @@ impl RedisListener {
             listener,
             env: env.clone(),
             tls: config.tls.then(|| tls.clone()),
-            slots: Arc::new(Semaphore::new(config.connections_max)),
-            rejection_slots: Arc::new(Semaphore::new((config.connections_max / 8).clamp(8, REJECTIONS_MAX))),
-            anonymous_slots: config
+            connection_slots: Arc::new(Semaphore::new(config.connections_max)),
+            rejection_slots: Arc::new(Semaphore::new(
+                (config.connections_max / 8).clamp(8, CONCURRENT_REJECTIONS_MAX),
+            )),
+            unauthenticated_slots: config
                 .has_password()
                 .then(|| EvictingSlots::new((config.connections_max / 2).max(16))),
         }
     }
 
     /// Waits for the next connection. Returns `None` if it was rejected because of the connection limit.
-    pub(super) async fn accept(&mut self) -> Option<Incoming> {
+    pub(super) async fn accept(&mut self) -> Option<IncomingConnection> {
         let (stream, endpoints) = loop {
             match self.listener.accept().await {
                 Ok(accepted) => break accepted,
                 Err(error) => {
                     sojourn_base::warn!(%error, "cannot accept a Redis connection");
-                    tokio::time::sleep(ACCEPT_RETRY).await;
+                    tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
                 }
             }
         };
-        let incoming = |slot, anonymous_slots| Incoming {
+        let incoming = |connection_slot, unauthenticated_slots| IncomingConnection {
             stream,
             endpoints,
             tls: self.tls.clone(),
-            slot,
-            anonymous_slots,
+            connection_slot,
+            unauthenticated_slots,
         };
-        if let Ok(slot) = self.slots.clone().try_acquire_owned() {
-            return Some(incoming(slot, self.anonymous_slots.clone()));
+        if let Ok(connection_slot) = self.connection_slots.clone().try_acquire_owned() {
+            return Some(incoming(connection_slot, self.unauthenticated_slots.clone()));
         }
         // Send the error from a separate task, so that a slow client cannot block the accept loop.
         let rejection = incoming(self.rejection_slots.clone().try_acquire_owned().ok()?, None).reject();
@@ -102,21 +104,36 @@ impl RedisListener {
     }
 }
 
-impl Incoming {
+impl IncomingConnection {
     /// Performs the TLS handshake if TLS is enabled. Returns `None` if the handshake fails, times out or is
     /// canceled by an eviction.
-    pub(super) async fn establish(self) -> Option<Established> {
-        let Self { stream, endpoints: Endpoints { peer, local }, tls, slot, anonymous_slots } = self;
-        let mut address = Address::parse(&local)?;
-        let anonymous = match anonymous_slots {
+    pub(super) async fn establish(self) -> Option<EstablishedConnection> {
+        let Self {
+            stream,
+            endpoints: Endpoints { peer: peer_address, local },
+            tls,
+            connection_slot,
+            unauthenticated_slots,
+        } = self;
+        let mut local_address = HostPort::parse(&local)?;
+        let unauthenticated_slot = match unauthenticated_slots {
             Some(slots) => Some(slots.acquire().await),
             None => None,
         };
         let Some(tls) = tls else {
-            return Some(Established { stream, address, peer, anonymous, _slot: slot });
+            return Some(EstablishedConnection {
+                stream,
+                local_address,
+                peer_address,
+                unauthenticated_slot,
+                _connection_slot: connection_slot,
+            });
         };
-        let handshake = TlsAcceptor::from(tls.server_for_anyone()).accept(stream);
-        let evicted = anonymous.as_ref().map(|slot| slot.evicted.clone()).unwrap_or_default();
+        let handshake = TlsAcceptor::from(tls.server_without_client_auth()).accept(stream);
+        let evicted = unauthenticated_slot
+            .as_ref()
+            .map(|connection_slot| connection_slot.evicted.clone())
+            .unwrap_or_default();
         let stream =
             evicted.run_until_cancelled(tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake)).await?.ok()?;
         let stream = stream
@@ -125,14 +142,20 @@ impl Incoming {
         // Prefer the SNI name: the client has verified the certificate for that name, but the certificate may
         // not cover the IP address.
         if let Some(name) = stream.get_ref().1.server_name() {
-            name.clone_into(&mut address.host);
+            name.clone_into(&mut local_address.host);
         }
-        Some(Established { stream: Box::new(stream), address, peer, anonymous, _slot: slot })
+        Some(EstablishedConnection {
+            stream: Box::new(stream),
+            local_address,
+            peer_address,
+            unauthenticated_slot,
+            _connection_slot: connection_slot,
+        })
     }
 
     async fn reject(self) -> Option<()> {
-        let Established { mut stream, _slot, .. } = self.establish().await?;
-        stream.write_all(format!("-{TOO_MANY_CLIENTS}\r\n").as_bytes()).await.ok()?;
+        let EstablishedConnection { mut stream, _connection_slot, .. } = self.establish().await?;
+        stream.write_all(format!("-{TOO_MANY_CLIENTS_ERROR}\r\n").as_bytes()).await.ok()?;
         stream.shutdown().await.ok()?;
         // Drain the input first. Closing a socket with unread input resets the connection, and the client
         // could lose the error.

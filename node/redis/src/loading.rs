@@ -8,12 +8,13 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio_util::sync::CancellationToken;
 
 use super::commands::info_while_starting;
-use super::error::LOADING;
-use super::listener::{Established, Incoming, RedisListener};
-use super::protocol::{Limits, Reader, Reply, Version};
+use super::error::LOADING_ERROR;
+use super::listener::{EstablishedConnection, IncomingConnection, RedisListener};
+use super::protocol::{CommandLimits, CommandReader, ProtocolVersion, Reply};
 
 /// Small command size limits, because clients are not authenticated during startup.
-const LIMITS: Limits = Limits { parts_max: 1 << 10, bytes_max: 64 << 10, commands_max: 1 };
+const STARTUP_COMMAND_LIMITS: CommandLimits =
+    CommandLimits { parts_max: 1 << 10, bytes_max: 64 << 10, read_ahead_max: 1 };
 const CONNECTION_LIFETIME: Duration = Duration::from_secs(30);
 
 impl RedisListener {
@@ -30,7 +31,7 @@ impl RedisListener {
                 incoming = self.accept() => incoming,
             };
             if let Some(incoming) = incoming {
-                let serve = tokio::time::timeout(CONNECTION_LIFETIME, serve(incoming));
+                let serve = tokio::time::timeout(CONNECTION_LIFETIME, serve_while_loading(incoming));
                 let serve = started.clone().run_until_cancelled_owned(serve);
                 self.env.spawn.spawn("redis.loading", Box::pin(async { _ = serve.await }));
             }
@@ -39,15 +40,15 @@ impl RedisListener {
 }
 
 /// Replies to `INFO` with `loading:1`, and to every other command with a `LOADING` error.
-async fn serve(incoming: Incoming) -> Option<()> {
-    let Established { mut stream, _slot, .. } = incoming.establish().await?;
-    let mut reader = Reader::default();
+async fn serve_while_loading(incoming: IncomingConnection) -> Option<()> {
+    let EstablishedConnection { mut stream, _connection_slot, .. } = incoming.establish().await?;
+    let mut reader = CommandReader::default();
     loop {
-        while reader.fill(LIMITS).ok()? {
-            let is_info = reader.take().first().is_some_and(|name| name.eq_ignore_ascii_case(b"info"));
-            let reply = if is_info { info_while_starting() } else { Reply::Error(LOADING.to_owned()) };
+        while reader.parse_commands(STARTUP_COMMAND_LIMITS).ok()? {
+            let is_info = reader.pop_command().first().is_some_and(|name| name.eq_ignore_ascii_case(b"info"));
+            let reply = if is_info { info_while_starting() } else { Reply::Error(LOADING_ERROR.to_owned()) };
             let mut output = Vec::new();
-            reply.write(Version::Two, &mut output);
+            reply.write(ProtocolVersion::Resp2, &mut output);
             stream.write_all(&output).await.ok()?;
         }
         stream.flush().await.ok()?;

@@ -7,35 +7,36 @@ use sojourn_base::env::Environment;
 use sojourn_base::security::Passwords;
 use sojourn_base::transport::ClientBuffers;
 use sojourn_config::RedisConfig;
-use sojourn_service::service::keys::Keys;
+use sojourn_service::service::keys::KeyService;
 use tokio::sync::broadcast::error::RecvError;
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 
-use super::channels::Channels;
-use super::client::{Client, DATABASES, Shared};
+use super::channels::PubSubBroker;
+use super::client::{ClientContext, DATABASE_COUNT, SharedState};
 use super::commands::COMMANDS;
 use super::connection::Connection;
 use super::discards::DiscardLog;
-use super::events::Events;
-use super::listener::{Incoming, RedisListener};
-use super::protocol::Limits;
-use super::rules::Rules;
-use super::script::{Scripts, Slots};
-use super::stats::Stats;
+use super::events::KeyEventNotifier;
+use super::listener::{IncomingConnection, RedisListener};
+use super::protocol::CommandLimits;
+use super::rules::KeyRules;
+use super::script::{ScriptCache, ScriptSlots};
+use super::stats::InfoStats;
 
 /// How often the server checks whether the node has stopped being ready.
 const READINESS_INTERVAL: Duration = Duration::from_millis(100);
 /// The interval of the periodic maintenance, which includes emitting `expired` events.
-const UPKEEP_INTERVAL: Duration = Duration::from_millis(100);
+const MAINTENANCE_INTERVAL: Duration = Duration::from_millis(100);
 /// The command size limits for authenticated clients. A key stores at most 1 MiB, but `MSET` can write
 /// several keys.
-const COMMAND: Limits = Limits { parts_max: 64 << 10, bytes_max: 8 << 20, commands_max: 64 };
+const COMMAND_LIMITS: CommandLimits =
+    CommandLimits { parts_max: 64 << 10, bytes_max: 8 << 20, read_ahead_max: 64 };
 
 /// The dependencies and configuration that the Redis server is created from.
 pub struct RedisParts<'a> {
     /// The request service that reads and writes Redis keys.
-    pub keys: Arc<Keys>,
+    pub key_service: Arc<KeyService>,
     /// The clock and the task spawner.
     pub env: Environment,
     /// The `[redis]` section of the node's configuration.
@@ -49,7 +50,7 @@ pub struct RedisParts<'a> {
 
 /// The server that handles a node's Redis connections.
 pub struct RedisServer {
-    shared: Arc<Shared>,
+    shared: Arc<SharedState>,
     env: Environment,
 }
 
@@ -57,30 +58,30 @@ impl RedisServer {
     /// Creates the server and the state that all of its connections share.
     #[must_use]
     pub fn new(parts: RedisParts<'_>) -> Self {
-        let RedisParts { keys, env, config, passwords, buffers } = parts;
-        keys.counters().redis().register_commands(COMMANDS.iter().map(|command| command.name));
-        let channels = Arc::new(Channels::new(keys.replication().clone()));
+        let RedisParts { key_service, env, config, passwords, buffers } = parts;
+        key_service.counters().redis().register_commands(COMMANDS.iter().map(|command| command.name));
+        let channels = Arc::new(PubSubBroker::new(key_service.replication().clone()));
         let namespace = |database| match database {
             0 => config.namespace.clone(),
             _ => format!("{}.{database}", config.namespace),
         };
-        let shared = Shared {
-            keys,
+        let shared = SharedState {
+            key_service,
             env: env.clone(),
-            rules: Rules::new(&config.prefixes),
-            families: parking_lot::Mutex::default(),
-            discards: DiscardLog::default(),
-            namespaces: (0..DATABASES).map(namespace).collect(),
-            events: Events::new(channels.clone()),
+            rules: KeyRules::new(&config.prefixes),
+            key_families: parking_lot::Mutex::default(),
+            discard_log: DiscardLog::default(),
+            namespaces: (0..DATABASE_COUNT).map(namespace).collect(),
+            key_events: KeyEventNotifier::new(channels.clone()),
             channels,
-            scripts: Scripts::default(),
-            script_slots: Slots::default(),
+            script_cache: ScriptCache::default(),
+            script_slots: ScriptSlots::default(),
             passwords,
             buffers,
-            limits: COMMAND,
-            http_requests: 0.into(),
+            command_limits: COMMAND_LIMITS,
+            http_request_count: 0.into(),
             config: config.clone(),
-            stats: Stats::new(env.clock.monotonic()),
+            stats: InfoStats::new(env.clock.monotonic()),
         };
         Self { shared: Arc::new(shared), env }
     }
@@ -89,14 +90,17 @@ impl RedisServer {
     pub async fn serve(self, mut listener: RedisListener, stopping: CancellationToken) {
         let receive = stopping.clone().run_until_cancelled_owned(receive_broadcasts(self.shared.clone()));
         self.env.spawn.spawn("redis.broadcasts", Box::pin(async { receive.await.unwrap_or_default() }));
-        let keys = self.shared.keys.clone();
-        let switch = stopping.clone().run_until_cancelled_owned(async move { keys.switch_format().await });
+        let keys = self.shared.key_service.clone();
+        let switch =
+            stopping.clone().run_until_cancelled_owned(async move { keys.upgrade_data_format().await });
         self.env.spawn.spawn("redis.format", Box::pin(async { switch.await.unwrap_or_default() }));
-        self.env.spawn.spawn("redis.expiries", Box::pin(run_upkeep(self.shared.clone(), stopping.clone())));
-        self.accept(&mut listener, &stopping).await;
+        self.env
+            .spawn
+            .spawn("redis.expiries", Box::pin(run_maintenance_loop(self.shared.clone(), stopping.clone())));
+        self.run_accept_loop(&mut listener, &stopping).await;
     }
 
-    async fn accept(&self, listener: &mut RedisListener, stopping: &CancellationToken) {
+    async fn run_accept_loop(&self, listener: &mut RedisListener, stopping: &CancellationToken) {
         let mut disconnect = stopping.child_token();
         let mut was_ready = false;
         let mut readiness_checks = tokio::time::interval(READINESS_INTERVAL);
@@ -128,26 +132,26 @@ impl RedisServer {
         }
     }
 
-    fn spawn_connection(&self, incoming: Incoming, id: i64, disconnect: CancellationToken) {
+    fn spawn_connection(&self, incoming: IncomingConnection, id: i64, disconnect: CancellationToken) {
         let shared = self.shared.clone();
         let serve = async move {
-            let counters = shared.keys.counters().redis();
-            counters.connection_opened();
+            let counters = shared.key_service.counters().redis();
+            counters.record_connection_opened();
             if let Some(established) = incoming.establish().await {
                 Connection::serve(shared.clone(), id, established, disconnect).await;
             }
-            counters.connection_closed();
+            counters.record_connection_closed();
         };
         self.env.spawn.spawn("redis.connection", Box::pin(serve));
     }
 }
 
 /// Delivers pub/sub messages from other nodes to this node's subscribers.
-async fn receive_broadcasts(shared: Arc<Shared>) {
-    let mut broadcasts = shared.keys.replication().broadcasts();
+async fn receive_broadcasts(shared: Arc<SharedState>) {
+    let mut broadcasts = shared.key_service.replication().broadcasts();
     loop {
         match broadcasts.recv().await {
-            Ok(queued) => shared.channels.hear(queued.broadcast, &shared.namespaces),
+            Ok(queued) => shared.channels.handle_broadcast(queued.broadcast, &shared.namespaces),
             // Pub/sub delivers at most once, so missed messages stay lost.
             Err(RecvError::Lagged(_)) => {}
             Err(RecvError::Closed) => return,
@@ -155,12 +159,12 @@ async fn receive_broadcasts(shared: Arc<Shared>) {
     }
 }
 
-async fn run_upkeep(shared: Arc<Shared>, stopping: CancellationToken) {
-    let internal = Client::new(shared.clone(), shared.keys.internal_caller());
-    while stopping.run_until_cancelled(tokio::time::sleep(UPKEEP_INTERVAL)).await.is_some() {
-        shared.channels.look();
-        let families = shared.families.lock().largest();
-        shared.keys.counters().redis().set_unprotected_families(families);
-        shared.events.emit_expired(&internal).await;
+async fn run_maintenance_loop(shared: Arc<SharedState>, stopping: CancellationToken) {
+    let internal_client = ClientContext::new(shared.clone(), shared.key_service.internal_caller());
+    while stopping.run_until_cancelled(tokio::time::sleep(MAINTENANCE_INTERVAL)).await.is_some() {
+        shared.channels.tick();
+        let families = shared.key_families.lock().largest_families();
+        shared.key_service.counters().redis().set_unprotected_families(families);
+        shared.key_events.emit_expired(&internal_client).await;
     }
 }

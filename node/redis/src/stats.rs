@@ -9,7 +9,7 @@ use sojourn_service::access::Role;
 use sojourn_service::service::Permit;
 use sojourn_service::service::keys::KeyCount;
 
-use super::client::Shared;
+use super::client::SharedState;
 
 /// The minimum time for which key counts are cached. Many clients send `INFO` each time they connect.
 const COUNTS_TTL_MIN: Duration = Duration::from_millis(900);
@@ -20,7 +20,7 @@ const COUNTS_TTL_FACTOR: u32 = 20;
 /// The key counts by database number.
 type KeyCounts = BTreeMap<usize, KeyCount>;
 
-pub(super) struct Stats {
+pub(super) struct InfoStats {
     /// The server's start time on the monotonic clock.
     pub(super) started_at: Duration,
     key_counts: Mutex<KeyCounts>,
@@ -28,14 +28,14 @@ pub(super) struct Stats {
     refresh_at: tokio::sync::Mutex<Duration>,
 }
 
-impl Stats {
+impl InfoStats {
     pub(super) fn new(started_at: Duration) -> Self {
         Self { started_at, key_counts: Mutex::default(), refresh_at: tokio::sync::Mutex::default() }
     }
 
     /// Returns the cached key counts, and refreshes them first if they have expired. Returns the old counts
     /// if another request is refreshing them, or if the refresh fails.
-    pub(super) async fn key_counts(&self, shared: &Shared) -> KeyCounts {
+    pub(super) async fn key_counts(&self, shared: &SharedState) -> KeyCounts {
         let clock = &shared.env.clock;
         let start = clock.monotonic();
         if let Ok(mut refresh_at) = self.refresh_at.try_lock()
@@ -51,14 +51,14 @@ impl Stats {
     }
 }
 
-async fn count_keys(shared: &Shared) -> Result<KeyCounts, Failure> {
-    let caller = shared.keys.internal_caller();
-    let in_use = shared.keys.sample_namespaces().await?;
+async fn count_keys(shared: &SharedState) -> Result<KeyCounts, Failure> {
+    let caller = shared.key_service.internal_caller();
+    let in_use = shared.key_service.sample_namespaces().await?;
     let mut counts = KeyCounts::new();
     for (database, namespace) in shared.namespaces.iter().enumerate() {
         if database == 0 || in_use.contains(namespace) {
-            let permit = Permit::request(&caller, "info", Role::Read, namespace)?;
-            counts.insert(database, shared.keys.estimate(&permit).await?);
+            let permit = Permit::acquire(&caller, "info", Role::Read, namespace)?;
+            counts.insert(database, shared.key_service.estimate_key_count(&permit).await?);
         }
     }
     Ok(counts)

@@ -11,12 +11,12 @@ use tokio::sync::Notify;
 
 use super::Consistency;
 use super::core::Message;
-use super::quorum::{Quorums, Tally};
+use super::quorum::{QuorumTally, Quorums};
 
 /// Maximum number of writes whose confirmations are kept while no request waits for them. They are kept
 /// because a confirmation may arrive before its waiter, and a caller may wait again for a higher consistency
 /// level.
-const UNCLAIMED_MAX: usize = 16_384;
+const UNAWAITED_WRITES_MAX: usize = 16_384;
 
 /// Too few replicas confirmed a write in time. The write is not rolled back, and continues to replicate.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -30,40 +30,40 @@ pub struct AckShortfall {
 }
 
 /// Identifies a write by its partition, origin and sequence number.
-pub(super) type Write = (Partition, Origin, u64);
+pub(super) type WriteId = (Partition, Origin, u64);
 
 /// Tracks which replicas have confirmed each write of this node.
 #[derive(Default)]
 pub struct Acks {
-    inner: Mutex<Inner>,
+    inner: Mutex<AcksState>,
 }
 
 #[derive(Default)]
-struct Inner {
-    writes: BTreeMap<Write, Confirmed>,
+struct AcksState {
+    writes: BTreeMap<WriteId, WriteConfirmations>,
     /// Eviction queue of writes that had no waiter when they were added, oldest first. Some may have a waiter
     /// by now.
-    unclaimed: VecDeque<Write>,
+    unawaited_writes: VecDeque<WriteId>,
     /// The newest layout version that each replica has reported.
-    layouts: BTreeMap<ReplicaId, u64>,
+    layout_versions: BTreeMap<ReplicaId, u64>,
 }
 
 #[derive(Default)]
-struct Confirmed {
-    by: BTreeSet<ReplicaId>,
+struct WriteConfirmations {
+    confirmed_by: BTreeSet<ReplicaId>,
     changed: Arc<Notify>,
-    waiters: usize,
+    waiter_count: usize,
 }
 
 impl Acks {
     /// Records the write confirmations or the layout version in a peer's message. Ignores confirmations for
     /// other incarnations of `me`, and all other messages.
-    pub fn hear(&self, me: Origin, from: ReplicaId, message: &Message) {
+    pub fn record_message(&self, me: Origin, from: ReplicaId, message: &Message) {
         match message {
             Message::Applied(applied) if applied.incarnation == me.incarnation => {
-                self.applied(from, me, &applied.dots);
+                self.record_confirmations(from, me, &applied.dots);
             }
-            Message::LayoutVersion(version) => self.knows_layout(from, *version),
+            Message::LayoutVersion(version) => self.record_layout_version(from, *version),
             _ => {}
         }
     }
@@ -83,28 +83,28 @@ impl Acks {
     ) -> Result<(), AckShortfall> {
         let me = dot.origin.replica;
         let quorums = |membership: &Membership| Quorums::new(level, me, membership, partition);
-        self.wait(partition, dot, me, membership, quorums, timeout).await
+        self.wait_for_quorums(partition, dot, me, membership, quorums, timeout).await
     }
 
     /// Records that replica `from` has synced the given writes of `origin` to disk.
-    fn applied(&self, from: ReplicaId, origin: Origin, dots: &[(Partition, u64)]) {
+    fn record_confirmations(&self, from: ReplicaId, origin: Origin, dots: &[(Partition, u64)]) {
         let mut inner = self.inner.lock();
         for (partition, seq) in dots {
-            inner.confirm((*partition, origin, *seq), from);
+            inner.add_confirmation((*partition, origin, *seq), from);
         }
     }
 
     /// Records that replica `from` knows the layout with this `version`.
-    fn knows_layout(&self, from: ReplicaId, version: u64) {
+    fn record_layout_version(&self, from: ReplicaId, version: u64) {
         let mut inner = self.inner.lock();
-        let known = inner.layouts.entry(from).or_default();
+        let known = inner.layout_versions.entry(from).or_default();
         *known = version.max(*known);
     }
 
     /// Waits until the confirmations of a write by `me` satisfy `quorums` under the current layout.
     ///
     /// Only confirmations count. A version vector also includes writes that a replica has not synced to disk.
-    async fn wait(
+    async fn wait_for_quorums(
         &self,
         partition: Partition,
         dot: Dot,
@@ -114,22 +114,22 @@ impl Acks {
         timeout: Duration,
     ) -> Result<(), AckShortfall> {
         let write = (partition, dot.origin, dot.seq);
-        let claim = Claim::new(self, write, me);
+        let waiter = WaiterGuard::new(self, write, me);
         let tally = |membership: &Membership| {
             quorums(membership)
-                .map_or_else(Tally::default, |quorums| self.tally(Some(write), &quorums, |_| false))
+                .map_or_else(QuorumTally::default, |quorums| self.tally(Some(write), &quorums, |_| false))
         };
-        let mut last = Tally::default();
-        let enough = async {
+        let mut last_tally = QuorumTally::default();
+        let quorum_reached = async {
             loop {
-                let changed = claim.changed.notified();
+                let changed = waiter.changed.notified();
                 tokio::pin!(changed);
                 // Register for the notification before counting, so that no confirmation is missed in
                 // between.
                 changed.as_mut().enable();
                 let current = membership.borrow_and_update().clone();
-                last = tally(&current);
-                if last.missing.is_empty() {
+                last_tally = tally(&current);
+                if last_tally.missing.is_empty() {
                     return;
                 }
                 // A new layout can change the quorums, or make a confirmation count that did not count
@@ -140,33 +140,34 @@ impl Acks {
                 }
             }
         };
-        let in_time = tokio::time::timeout(timeout, enough).await;
-        in_time.map_err(|_| AckShortfall { reached: last.reached, missing: last.missing })
+        let outcome = tokio::time::timeout(timeout, quorum_reached).await;
+        outcome.map_err(|_| AckShortfall { reached: last_tally.reached, missing: last_tally.missing })
     }
 
     /// Counts the replicas that have confirmed `write`, or for which `is_known_to_hold` returns true.
     pub(super) fn tally(
         &self,
-        write: Option<Write>,
+        write: Option<WriteId>,
         quorums: &Quorums,
-        is_sure: impl Fn(ReplicaId) -> bool,
-    ) -> Tally {
+        is_known_to_hold: impl Fn(ReplicaId) -> bool,
+    ) -> QuorumTally {
         let inner = self.inner.lock();
-        let by = write.and_then(|write| inner.writes.get(&write)).map(|confirmed| &confirmed.by);
-        let has = |replica: ReplicaId| by.is_some_and(|by| by.contains(&replica)) || is_sure(replica);
-        quorums.tally(has, |replica| inner.layouts.get(&replica).copied().unwrap_or_default())
+        let by = write.and_then(|write| inner.writes.get(&write)).map(|confirmed| &confirmed.confirmed_by);
+        let has_write =
+            |replica: ReplicaId| by.is_some_and(|by| by.contains(&replica)) || is_known_to_hold(replica);
+        quorums.tally(has_write, |replica| inner.layout_versions.get(&replica).copied().unwrap_or_default())
     }
 
     /// Returns whether `write` can still reach `quorums`, assuming that every replica for which `may_confirm`
     /// returns true will confirm it.
-    pub(super) fn may_reach(
+    pub(super) fn can_reach_quorums(
         &self,
-        write: Write,
+        write: WriteId,
         quorums: &Quorums,
         may_confirm: impl Fn(ReplicaId) -> bool,
     ) -> bool {
         let inner = self.inner.lock();
-        let by = inner.writes.get(&write).map(|confirmed| &confirmed.by);
+        let by = inner.writes.get(&write).map(|confirmed| &confirmed.confirmed_by);
         let may_have = |replica| by.is_some_and(|by| by.contains(&replica)) || may_confirm(replica);
         // Ignore layout versions. A replica with a newer layout will count as soon as this node learns that
         // layout.
@@ -174,23 +175,23 @@ impl Acks {
     }
 }
 
-impl Inner {
-    fn confirm(&mut self, write: Write, from: ReplicaId) {
-        let unclaimed = &mut self.unclaimed;
+impl AcksState {
+    fn add_confirmation(&mut self, write: WriteId, from: ReplicaId) {
+        let unclaimed = &mut self.unawaited_writes;
         let confirmed = self.writes.entry(write).or_insert_with(|| {
             unclaimed.push_back(write);
-            Confirmed::default()
+            WriteConfirmations::default()
         });
-        confirmed.by.insert(from);
+        confirmed.confirmed_by.insert(from);
         confirmed.changed.notify_waiters();
-        self.evict();
+        self.evict_oldest_unawaited();
     }
 
-    fn evict(&mut self) {
-        while self.unclaimed.len() > UNCLAIMED_MAX {
-            let Some(oldest) = self.unclaimed.pop_front() else { return };
+    fn evict_oldest_unawaited(&mut self) {
+        while self.unawaited_writes.len() > UNAWAITED_WRITES_MAX {
+            let Some(oldest) = self.unawaited_writes.pop_front() else { return };
             // A write that has a waiter only leaves the queue. Its last waiter queues it again when dropped.
-            if self.writes.get(&oldest).is_some_and(|confirmed| confirmed.waiters == 0) {
+            if self.writes.get(&oldest).is_some_and(|confirmed| confirmed.waiter_count == 0) {
                 self.writes.remove(&oldest);
             }
         }
@@ -198,33 +199,41 @@ impl Inner {
 }
 
 /// A guard that keeps a write's confirmations from being evicted while a request waits for them.
-struct Claim<'a> {
+struct WaiterGuard<'a> {
     acks: &'a Acks,
-    write: Write,
+    write: WriteId,
     changed: Arc<Notify>,
 }
 
-impl<'a> Claim<'a> {
-    fn new(acks: &'a Acks, write: Write, me: ReplicaId) -> Self {
+impl<'a> WaiterGuard<'a> {
+    fn new(acks: &'a Acks, write: WriteId, me: ReplicaId) -> Self {
         let mut inner = acks.inner.lock();
         let confirmed = inner.writes.entry(write).or_default();
-        confirmed.waiters += 1;
+        confirmed.waiter_count += 1;
         // The node that accepted the write counts as one of its replicas.
-        confirmed.by.insert(me);
+        confirmed.confirmed_by.insert(me);
         Self { acks, write, changed: confirmed.changed.clone() }
     }
 }
 
-impl Drop for Claim<'_> {
+impl Drop for WaiterGuard<'_> {
     fn drop(&mut self) {
         let mut inner = self.acks.inner.lock();
         if let Some(confirmed) = inner.writes.get_mut(&self.write) {
-            confirmed.waiters -= 1;
-            if confirmed.waiters == 0 {
-                inner.unclaimed.push_back(self.write);
-                inner.evict();
+            confirmed.waiter_count -= 1;
+            if confirmed.waiter_count == 0 {
+                inner.unawaited_writes.push_back(self.write);
+                inner.evict_oldest_unawaited();
             }
         }
+    }
+}
+
+impl Acks {
+    #[deprecated(note = "renamed to `record_message`")]
+    #[doc(hidden)]
+    pub fn hear(&self, me: Origin, from: ReplicaId, message: &Message) {
+        self.record_message(me, from, message)
     }
 }
 
@@ -234,67 +243,70 @@ mod tests {
     use tokio::sync::watch;
 
     use super::*;
-    use crate::quorum::tests::membership_of;
+    use crate::quorum::tests::membership_with_layout;
 
     const ORIGIN: Origin = Origin { replica: ReplicaId(1), incarnation: 1 };
-    const WRITE: Dot = Dot { origin: ORIGIN, seq: 9 };
+    const WRITE_DOT: Dot = Dot { origin: ORIGIN, seq: 9 };
 
-    fn membership() -> Membership {
+    fn two_region_membership() -> Membership {
         let ids = |ids: [u16; 3]| ids.into_iter().map(ReplicaId).collect();
         let replicas: RegionReplicas =
             BTreeMap::from([("eu".into(), ids([1, 2, 3])), ("us".into(), ids([4, 5, 6]))]);
         let layout = Layout { version: 3, partitions: vec![replicas], ..Layout::default() };
-        membership_of(layout)
+        membership_with_layout(layout)
     }
 
-    async fn wait(acks: &Acks, level: Consistency) -> Result<(), AckShortfall> {
-        let (_sender, watch) = watch::channel(Arc::new(membership()));
-        wait_watching(acks, level, watch).await
+    async fn wait_for_level(acks: &Acks, level: Consistency) -> Result<(), AckShortfall> {
+        let (_sender, watch) = watch::channel(Arc::new(two_region_membership()));
+        wait_with_membership(acks, level, watch).await
     }
 
-    async fn wait_watching(
+    async fn wait_with_membership(
         acks: &Acks,
         level: Consistency,
         watch: MembershipWatch,
     ) -> Result<(), AckShortfall> {
         let timeout = Duration::from_secs(1);
         let quorums = |membership: &Membership| Quorums::new(level, ReplicaId(1), membership, Partition(0));
-        acks.wait(Partition(0), WRITE, ReplicaId(1), watch, quorums, timeout).await
+        acks.wait_for_quorums(Partition(0), WRITE_DOT, ReplicaId(1), watch, quorums, timeout).await
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_confirmation_from_beyond_a_layout_change_counts_once_the_change_is_known_here() {
+    async fn confirmation_under_newer_layout_counts_once_layout_is_known() {
         let acks = Acks::default();
-        acks.knows_layout(ReplicaId(2), 4);
-        acks.applied(ReplicaId(2), ORIGIN, &[(Partition(0), 9)]);
-        let (sender, watch) = watch::channel(Arc::new(membership()));
-        assert!(wait_watching(&acks, Consistency::LocalQuorum, watch.clone()).await.is_err());
+        acks.record_layout_version(ReplicaId(2), 4);
+        acks.record_confirmations(ReplicaId(2), ORIGIN, &[(Partition(0), 9)]);
+        let (sender, watch) = watch::channel(Arc::new(two_region_membership()));
+        assert!(wait_with_membership(&acks, Consistency::LocalQuorum, watch.clone()).await.is_err());
         let learn = async {
             tokio::task::yield_now().await;
-            let mut newer = membership();
+            let mut newer = two_region_membership();
             newer.layout = Arc::new(Layout { version: 4, ..(*newer.layout).clone() });
             sender.send_replace(Arc::new(newer));
         };
-        let (outcome, ()) = tokio::join!(wait_watching(&acks, Consistency::LocalQuorum, watch), learn);
+        let (outcome, ()) = tokio::join!(wait_with_membership(&acks, Consistency::LocalQuorum, watch), learn);
         assert_eq!(outcome, Ok(()));
     }
 
     #[tokio::test(start_paused = true)]
-    async fn levels_ask_for_so_many_replicas() {
+    async fn each_consistency_level_requires_its_replica_count() {
         let acks = Acks::default();
-        assert_eq!(wait(&acks, Consistency::LocalOne).await, Ok(()));
+        assert_eq!(wait_for_level(&acks, Consistency::LocalOne).await, Ok(()));
         let missing = |error: AckShortfall| error.missing.into_iter().collect::<Vec<_>>();
-        let of = |region: &str, count| (region.to_owned(), count);
-        assert_eq!(missing(wait(&acks, Consistency::LocalQuorum).await.unwrap_err()), [of("eu", 1)]);
-        let all = wait(&acks, Consistency::All).await.unwrap_err();
-        assert_eq!(all.reached, BTreeMap::from([of("eu", 1), of("us", 0)]));
-        assert_eq!(missing(all), [of("eu", 2), of("us", 3)]);
+        let region_count = |region: &str, count| (region.to_owned(), count);
+        assert_eq!(
+            missing(wait_for_level(&acks, Consistency::LocalQuorum).await.unwrap_err()),
+            [region_count("eu", 1)]
+        );
+        let all = wait_for_level(&acks, Consistency::All).await.unwrap_err();
+        assert_eq!(all.reached, BTreeMap::from([region_count("eu", 1), region_count("us", 0)]));
+        assert_eq!(missing(all), [region_count("eu", 2), region_count("us", 3)]);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn confirmations_wake_the_waiter_and_may_come_early() {
+    async fn confirmations_count_before_and_during_wait() {
         let acks = Acks::default();
-        let confirm = |from, seq| acks.applied(ReplicaId(from), ORIGIN, &[(Partition(0), seq)]);
+        let confirm = |from, seq| acks.record_confirmations(ReplicaId(from), ORIGIN, &[(Partition(0), seq)]);
         confirm(2, 9);
         confirm(4, 9);
         confirm(5, 8);
@@ -302,25 +314,28 @@ mod tests {
             tokio::task::yield_now().await;
             confirm(6, 9);
         };
-        let (outcome, ()) = tokio::join!(wait(&acks, Consistency::EachQuorum), later);
+        let (outcome, ()) = tokio::join!(wait_for_level(&acks, Consistency::EachQuorum), later);
         assert_eq!(outcome, Ok(()));
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_second_wait_knows_what_the_first_one_saw() {
+    async fn confirmations_are_kept_for_second_wait() {
         let acks = Acks::default();
-        acks.applied(ReplicaId(2), ORIGIN, &[(Partition(0), 9)]);
-        assert_eq!(wait(&acks, Consistency::LocalQuorum).await, Ok(()));
-        assert_eq!(wait(&acks, Consistency::All).await.unwrap_err().reached["eu"], 2);
+        acks.record_confirmations(ReplicaId(2), ORIGIN, &[(Partition(0), 9)]);
+        assert_eq!(wait_for_level(&acks, Consistency::LocalQuorum).await, Ok(()));
+        assert_eq!(wait_for_level(&acks, Consistency::All).await.unwrap_err().reached["eu"], 2);
     }
 
     #[test]
-    fn confirmations_that_nobody_waits_for_are_bounded() {
+    fn unawaited_confirmations_are_bounded() {
         let acks = Acks::default();
-        for seq in 0..2 * UNCLAIMED_MAX as u64 {
-            acks.applied(ReplicaId(2), ORIGIN, &[(Partition(0), seq)]);
+        for seq in 0..2 * UNAWAITED_WRITES_MAX as u64 {
+            acks.record_confirmations(ReplicaId(2), ORIGIN, &[(Partition(0), seq)]);
         }
         let inner = acks.inner.lock();
-        assert_eq!((inner.writes.len(), inner.unclaimed.len()), (UNCLAIMED_MAX, UNCLAIMED_MAX));
+        assert_eq!(
+            (inner.writes.len(), inner.unawaited_writes.len()),
+            (UNAWAITED_WRITES_MAX, UNAWAITED_WRITES_MAX)
+        );
     }
 }

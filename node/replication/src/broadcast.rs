@@ -13,14 +13,14 @@ use super::driver::{Replication, Shared};
 
 /// Maximum number of messages in the outgoing queue, and in the incoming queue. Messages are lost when a
 /// queue overflows.
-const WAITING_MAX: usize = 4_096;
+const QUEUED_MESSAGES_MAX: usize = 4_096;
 /// Maximum size of the outgoing queue, and of the incoming queue, in bytes.
-const WAITING_BYTES_MAX: usize = 32 << 20;
+const QUEUED_BYTES_MAX: usize = 32 << 20;
 /// Maximum number of messages in one broadcast request.
-const BATCH_MAX: usize = 256;
+const BATCH_MESSAGES_MAX: usize = 256;
 /// Timeout for one broadcast request to a peer. The next request waits until this one has finished, which
 /// keeps messages in order.
-const TIMEOUT: Duration = Duration::from_secs(2);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A pub/sub event that one node sends to all other nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -47,51 +47,64 @@ impl Broadcast {
 
 /// A queued broadcast, which counts against its queue's byte limit until it is dropped.
 #[derive(Clone)]
-pub struct Queued {
+pub struct QueuedBroadcast {
     /// The message or announcement to deliver.
     pub broadcast: Broadcast,
-    _bytes: Arc<OwnedSemaphorePermit>,
+    _byte_permit: Arc<OwnedSemaphorePermit>,
 }
 
-impl Queued {
+impl QueuedBroadcast {
     /// Reserves the size of `broadcast` from `byte_budget`. Returns `None` if the budget is too small.
-    fn new(broadcast: Broadcast, room: &Arc<Semaphore>) -> Option<Self> {
+    fn new(broadcast: Broadcast, byte_budget: &Arc<Semaphore>) -> Option<Self> {
         let bytes = match &broadcast {
             Broadcast::Message { channel, message, .. } => {
                 u32::try_from(channel.len() + message.len()).ok()?
             }
             Broadcast::Listening => 0,
         };
-        Some(Self { broadcast, _bytes: Arc::new(room.clone().try_acquire_many_owned(bytes).ok()?) })
+        Some(Self {
+            broadcast,
+            _byte_permit: Arc::new(byte_budget.clone().try_acquire_many_owned(bytes).ok()?),
+        })
     }
 }
 
 /// The outgoing and incoming broadcast queues, each with its byte budget.
-pub(super) struct Broadcasts {
-    outgoing: mpsc::Sender<Queued>,
-    outgoing_room: Arc<Semaphore>,
-    incoming: broadcast::Sender<Queued>,
-    incoming_room: Arc<Semaphore>,
+pub(super) struct BroadcastQueues {
+    outgoing: mpsc::Sender<QueuedBroadcast>,
+    outgoing_byte_budget: Arc<Semaphore>,
+    incoming: broadcast::Sender<QueuedBroadcast>,
+    incoming_byte_budget: Arc<Semaphore>,
 }
 
-impl Broadcasts {
+impl BroadcastQueues {
     /// Creates the queues. Also returns the receiver of the outgoing queue, for [`Shared::send_broadcasts`].
-    pub(super) fn new() -> (Self, mpsc::Receiver<Queued>) {
-        let (outgoing, waiting) = mpsc::channel(WAITING_MAX);
-        let room = || Arc::new(Semaphore::new(WAITING_BYTES_MAX));
-        let incoming = broadcast::Sender::new(WAITING_MAX);
-        (Self { outgoing, outgoing_room: room(), incoming, incoming_room: room() }, waiting)
+    pub(super) fn new() -> (Self, mpsc::Receiver<QueuedBroadcast>) {
+        let (outgoing, outgoing_receiver) = mpsc::channel(QUEUED_MESSAGES_MAX);
+        let new_budget = || Arc::new(Semaphore::new(QUEUED_BYTES_MAX));
+        let incoming = broadcast::Sender::new(QUEUED_MESSAGES_MAX);
+        (
+            Self {
+                outgoing,
+                outgoing_byte_budget: new_budget(),
+                incoming,
+                incoming_byte_budget: new_budget(),
+            },
+            outgoing_receiver,
+        )
     }
 
     /// Delivers a peer's broadcasts to the local subscribers. Drops those that exceed the incoming byte
     /// budget.
-    pub(super) fn take(&self, request: pb::BroadcastRequest) {
+    pub(super) fn deliver_incoming(&self, request: pb::BroadcastRequest) {
         let messages =
             request.messages.into_iter().map(|pb::ChannelMessage { channel, message, namespace }| {
                 Broadcast::Message { namespace, channel, message }
             });
         let broadcasts = messages.chain(request.is_listening.then_some(Broadcast::Listening));
-        for queued in broadcasts.filter_map(|broadcast| Queued::new(broadcast, &self.incoming_room)) {
+        for queued in
+            broadcasts.filter_map(|broadcast| QueuedBroadcast::new(broadcast, &self.incoming_byte_budget))
+        {
             // An error only means that this node has no subscribers.
             drop(self.incoming.send(queued));
         }
@@ -102,38 +115,48 @@ impl Replication {
     /// Queues a broadcast for all linked peers, which receive broadcasts in order. Drops the broadcast if the
     /// queue is full.
     pub fn broadcast(&self, broadcast: Broadcast) {
-        let Broadcasts { outgoing, outgoing_room, .. } = &self.shared.broadcasts;
-        if Queued::new(broadcast, outgoing_room).is_none_or(|queued| outgoing.try_send(queued).is_err()) {
+        let BroadcastQueues { outgoing, outgoing_byte_budget, .. } = &self.shared.broadcasts;
+        if QueuedBroadcast::new(broadcast, outgoing_byte_budget)
+            .is_none_or(|queued| outgoing.try_send(queued).is_err())
+        {
             sojourn_base::debug!("dropped a broadcast message because the queue is full");
         }
     }
 
     /// Subscribes to the broadcasts that other nodes send.
     #[must_use]
-    pub fn broadcasts(&self) -> broadcast::Receiver<Queued> {
+    pub fn broadcasts(&self) -> broadcast::Receiver<QueuedBroadcast> {
         self.shared.broadcasts.incoming.subscribe()
     }
 }
 
 impl Shared {
     /// Sends queued broadcasts to all linked peers until replication shuts down.
-    pub(super) async fn send_broadcasts(self: Arc<Self>, mut waiting: mpsc::Receiver<Queued>) {
+    pub(super) async fn send_broadcasts(self: Arc<Self>, mut queue: mpsc::Receiver<QueuedBroadcast>) {
         let mut batch = Vec::new();
-        while self.stopping.run_until_cancelled(waiting.recv_many(&mut batch, BATCH_MAX)).await.is_some() {
+        while self
+            .shutdown_token
+            .run_until_cancelled(queue.recv_many(&mut batch, BATCH_MESSAGES_MAX))
+            .await
+            .is_some()
+        {
             for mut request in into_requests(batch.iter().map(|queued| queued.broadcast.clone())) {
                 request.caller = Some(self.caller());
-                let calls = self.connected().into_iter().map(|peer| self.tell(peer, request.clone()));
-                futures::future::join_all(calls).await;
+                let sends = self
+                    .linked_peers()
+                    .into_iter()
+                    .map(|peer| self.send_broadcast_request(peer, request.clone()));
+                futures::future::join_all(sends).await;
             }
             batch.clear();
         }
     }
 
-    async fn tell(&self, peer: ReplicaId, request: pb::BroadcastRequest) {
+    async fn send_broadcast_request(&self, peer: ReplicaId, request: pb::BroadcastRequest) {
         let Some(node) = self.member(peer) else { return };
         let mut client = self.client(&node);
-        let told = tokio::time::timeout(TIMEOUT, client.broadcast(request)).await;
-        if !matches!(told, Ok(Ok(_))) {
+        let response = tokio::time::timeout(REQUEST_TIMEOUT, client.broadcast(request)).await;
+        if !matches!(response, Ok(Ok(_))) {
             // Nodes of older releases do not implement this RPC, so a failure is only logged at debug level.
             sojourn_base::debug!(%peer, "cannot deliver a broadcast message to a peer");
         }
@@ -169,8 +192,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn requests_fit_the_smallest_message_size_of_a_link_and_keep_the_order() {
-        let small = vec![Broadcast::BYTES_MAX / BATCH_MAX; BATCH_MAX];
+    fn requests_fit_link_message_limit_and_preserve_order() {
+        let small = vec![Broadcast::BYTES_MAX / BATCH_MESSAGES_MAX; BATCH_MESSAGES_MAX];
         let sizes = [&[1, Broadcast::BYTES_MAX], &small[..], &[3 << 20, 2 << 20, 2]].concat();
         let message = |size: &usize| Broadcast::Message {
             namespace: "n".repeat(64),

@@ -95,7 +95,7 @@ pub struct ReplicationConfigError {
 impl ReplicationConfig {
     /// Checks that every setting is within its allowed range.
     pub fn validate(&self) -> Result<(), ReplicationConfigError> {
-        let millis = [
+        let durations_ms = [
             ("gossip_interval_ms", self.gossip_interval_ms),
             ("gossip_stall_ms", self.gossip_stall_ms),
             ("heartbeat_ms", self.heartbeat_ms),
@@ -104,27 +104,32 @@ impl ReplicationConfig {
             ("fetch_timeout_ms", self.fetch_timeout_ms),
             ("transfer_stall_ms", self.transfer_stall_ms),
         ];
-        for (field, actual) in millis {
-            within(field, actual, 10, 600_000)?;
+        for (field, actual) in durations_ms {
+            check_range(field, actual, 10, 600_000)?;
         }
-        within("release_after_ms", self.release_after_ms, 1_000, 86_400_000)?;
-        within("reconnect_ms_max", self.reconnect_ms_max, self.reconnect_ms_min, 600_000)?;
-        within("heartbeat_misses_max", self.heartbeat_misses_max.into(), 2, 1_000)?;
-        within("batch_entries_max", self.batch_entries_max as u64, 1, 1 << 20)?;
-        within("gossip_fanout", self.gossip_fanout as u64, 1, 64)?;
-        within("transfers_max", self.transfers_max as u64, 1, 256)?;
-        within("batch_bytes_max", self.batch_bytes_max as u64, 64 << 10, 16 << 20)?;
-        within("transfer_chunk_bytes_max", self.transfer_chunk_bytes_max as u64, 4 << 10, 2 << 20)?;
-        within("forward_bytes_max", self.forward_bytes_max as u64, 64 << 10, 1 << 30)?;
-        within("backlog_bytes_max", self.backlog_bytes_max as u64, 4 << 10, 1 << 32)?;
-        let batch = self.batch_bytes_max as u64;
+        check_range("release_after_ms", self.release_after_ms, 1_000, 86_400_000)?;
+        check_range("reconnect_ms_max", self.reconnect_ms_max, self.reconnect_ms_min, 600_000)?;
+        check_range("heartbeat_misses_max", self.heartbeat_misses_max.into(), 2, 1_000)?;
+        check_range("batch_entries_max", self.batch_entries_max as u64, 1, 1 << 20)?;
+        check_range("gossip_fanout", self.gossip_fanout as u64, 1, 64)?;
+        check_range("transfers_max", self.transfers_max as u64, 1, 256)?;
+        check_range("batch_bytes_max", self.batch_bytes_max as u64, 64 << 10, 16 << 20)?;
+        check_range("transfer_chunk_bytes_max", self.transfer_chunk_bytes_max as u64, 4 << 10, 2 << 20)?;
+        check_range("forward_bytes_max", self.forward_bytes_max as u64, 64 << 10, 1 << 30)?;
+        check_range("backlog_bytes_max", self.backlog_bytes_max as u64, 4 << 10, 1 << 32)?;
+        let batch_bytes = self.batch_bytes_max as u64;
         // The window must fit one whole batch, and the buffer must fit one whole window.
-        within("in_flight_bytes_max", self.in_flight_bytes_max as u64, batch, 1 << 30)?;
-        within("buffer_bytes_max", self.buffer_bytes_max as u64, self.in_flight_bytes_max as u64, 1 << 32)
+        check_range("in_flight_bytes_max", self.in_flight_bytes_max as u64, batch_bytes, 1 << 30)?;
+        check_range(
+            "buffer_bytes_max",
+            self.buffer_bytes_max as u64,
+            self.in_flight_bytes_max as u64,
+            1 << 32,
+        )
     }
 }
 
-fn within(field: &'static str, actual: u64, min: u64, max: u64) -> Result<(), ReplicationConfigError> {
+fn check_range(field: &'static str, actual: u64, min: u64, max: u64) -> Result<(), ReplicationConfigError> {
     if (min..=max).contains(&actual) {
         return Ok(());
     }
@@ -136,14 +141,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_default_is_valid() {
+    fn default_config_is_valid() {
         assert_eq!(ReplicationConfig::default().validate(), Ok(()));
     }
 
     #[test]
-    fn a_refusal_names_the_field_and_what_is_allowed() {
+    fn error_names_field_and_allowed_range() {
         let config = ReplicationConfig { heartbeat_ms: 1, ..ReplicationConfig::default() };
-        let refused = config.validate().unwrap_err().to_string();
-        assert_eq!(refused, "replication.heartbeat_ms is 1; allowed: 10 to 600000");
+        let message = config.validate().unwrap_err().to_string();
+        assert_eq!(message, "replication.heartbeat_ms is 1; allowed: 10 to 600000");
     }
 }

@@ -8,7 +8,7 @@ use sojourn_model::session::epoch::covers;
 use sojourn_model::session::{Origin, Partition, ReplicaId, VersionVector};
 
 use super::Consistency;
-use super::acks::{Acks, Write};
+use super::acks::{Acks, WriteId};
 use super::driver::{Replication, Shared};
 use super::quorum::Quorums;
 
@@ -32,7 +32,7 @@ impl Replication {
     #[must_use]
     pub fn coverage(&self, partition: Partition, vector: &VersionVector) -> Coverage {
         let membership = self.shared.membership();
-        self.shared.coverage_under(&membership, partition, vector)
+        self.shared.coverage_for_membership(&membership, partition, vector)
     }
 
     /// Waits until `is_wanted` accepts the coverage of `vector`, or until `timeout` expires. Returns the
@@ -45,24 +45,24 @@ impl Replication {
         timeout: Duration,
     ) -> Coverage {
         let mut membership = self.shared.membership.clone();
-        let enough = async {
+        let coverage_reached = async {
             loop {
-                let learned = self.shared.learned.notified();
-                tokio::pin!(learned);
+                let changed = self.shared.peer_state_changed.notified();
+                tokio::pin!(changed);
                 // Register for the notification before checking, so that no update is missed in between.
-                learned.as_mut().enable();
+                changed.as_mut().enable();
                 let current = membership.borrow_and_update().clone();
-                if is_wanted(&self.shared.coverage_under(&current, partition, vector)) {
+                if is_wanted(&self.shared.coverage_for_membership(&current, partition, vector)) {
                     return;
                 }
                 tokio::select! {
-                    () = learned => {}
+                    () = changed => {}
                     Ok(()) = membership.changed() => {}
                 }
             }
         };
         // A timeout is not an error: the caller gets the partial coverage.
-        let _ = tokio::time::timeout(timeout, enough).await;
+        let _ = tokio::time::timeout(timeout, coverage_reached).await;
         self.coverage(partition, vector)
     }
 
@@ -77,17 +77,17 @@ impl Replication {
 }
 
 impl Shared {
-    fn coverage_under(
+    fn coverage_for_membership(
         &self,
         membership: &Membership,
         partition: Partition,
         vector: &VersionVector,
     ) -> Coverage {
-        let is_here = covers(&self.replica.vector(partition), vector);
+        let is_stored_locally = covers(&self.replica.vector(partition), vector);
         let state = self.state.lock();
-        coverage(self.me, membership, partition, vector, &self.acks, |replica| {
-            if replica == self.me.replica {
-                is_here
+        coverage(self.local_origin, membership, partition, vector, &self.acks, |replica| {
+            if replica == self.local_origin.replica {
+                is_stored_locally
             } else {
                 state.core.is_known_to_hold(replica, partition, vector)
             }
@@ -104,25 +104,25 @@ pub fn coverage(
     partition: Partition,
     vector: &VersionVector,
     acks: &Acks,
-    is_sure: impl Fn(ReplicaId) -> bool,
+    is_known_to_hold: impl Fn(ReplicaId) -> bool,
 ) -> Coverage {
     let Some(quorums) = Quorums::new(Consistency::All, me.replica, membership, partition) else {
         return Coverage::new();
     };
-    let tally = acks.tally(own_write(me, partition, vector), &quorums, is_sure);
+    let tally = acks.tally(single_local_write(me, partition, vector), &quorums, is_known_to_hold);
     let regions = membership.layout.write_replicas(partition).into_iter().flatten();
-    let known = regions.filter(|(_, replicas)| !replicas.is_empty()).map(|(name, replicas)| {
+    let by_region = regions.filter(|(_, replicas)| !replicas.is_empty()).map(|(name, replicas)| {
         let holding = tally.reached.get(name).copied().unwrap_or_default();
         let complete = !tally.missing.contains_key(name)
             || sojourn_model::injected_bug!(ReceiptOfAMajority) && 2 * holding > replicas.len();
         (name.clone(), RegionCoverage { holding, replicas: replicas.len(), complete })
     });
-    known.collect()
+    by_region.collect()
 }
 
 /// Returns the write that `vector` identifies, if the vector has exactly one dot and its origin is `me`. This
 /// node tracks confirmations only for its own writes.
-fn own_write(me: Origin, partition: Partition, vector: &VersionVector) -> Option<Write> {
+fn single_local_write(me: Origin, partition: Partition, vector: &VersionVector) -> Option<WriteId> {
     let mut dots = vector.dots.iter();
     let (origin, seq) = dots.next()?;
     (dots.next().is_none() && *origin == me).then_some((partition, *origin, *seq))

@@ -15,7 +15,7 @@ use tonic::transport::Channel;
 use tonic::{Response, Status, Streaming};
 
 use super::driver::Replication;
-use super::lane::{Batches, Method};
+use super::request_stream::{BatchingStream, StreamingMethod};
 
 /// Handles client requests that another node has forwarded. The handler must not forward them again.
 pub trait ForwardHandler: Send + Sync + 'static {
@@ -63,7 +63,7 @@ impl ForwardError {
 /// The `Forward` RPC, which carries the requests of gRPC clients.
 pub(super) struct ForwardMethod;
 
-impl Method for ForwardMethod {
+impl StreamingMethod for ForwardMethod {
     type Request = PipelineCall;
     type Response = Reply;
     type Responses = PipelineResponse;
@@ -72,15 +72,15 @@ impl Method for ForwardMethod {
         call.id = id;
     }
 
-    fn split(message: PipelineResponse) -> impl Iterator<Item = (u64, Reply)> {
+    fn split_responses(message: PipelineResponse) -> impl Iterator<Item = (u64, Reply)> {
         message.replies.into_iter().filter_map(|PipelineReply { id, reply }| Some((id, reply?)))
     }
 
-    fn open(
+    fn open_stream(
         mut client: ReplicationServiceClient<Channel>,
         queue: mpsc::UnboundedReceiver<PipelineCall>,
     ) -> BoxFuture<'static, Result<Response<Streaming<PipelineResponse>>, Status>> {
-        let messages = Batches { queue, message: |calls| PipelineRequest { calls } };
+        let messages = BatchingStream { queue, build_message: |calls| PipelineRequest { calls } };
         Box::pin(async move { client.forward(messages).await })
     }
 }
@@ -89,8 +89,8 @@ impl Replication {
     /// Returns whether `replica` can decrypt encrypted session IDs in forwarded requests. Returns false if it
     /// has no open link.
     #[must_use]
-    pub fn opens_sealed_ids(&self, replica: ReplicaId) -> bool {
-        self.shared.opens_sealed_ids(replica)
+    pub fn supports_encrypted_ids(&self, replica: ReplicaId) -> bool {
+        self.shared.supports_encrypted_ids(replica)
     }
 
     /// Forwards a client request to node `to`, which does not forward it again.
@@ -100,11 +100,19 @@ impl Replication {
     /// the other node, the result is `Ok(Reply::Error)`.
     pub async fn forward(&self, to: ReplicaId, call: Call, timeout: Duration) -> Result<Reply, ForwardError> {
         let timeout_ms = u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX);
-        let traceparent = traces::current().map_or_else(String::new, |trace| trace.to_string());
+        let traceparent = traces::current_traceparent().map_or_else(String::new, |trace| trace.to_string());
         // The stream assigns the real request ID.
         let call = PipelineCall { id: 0, timeout_ms, call: Some(call), traceparent };
-        let reply = self.shared.forwards.send(&self.shared, to, call, timeout).await?;
-        self.shared.note_response(to);
+        let reply = self.shared.forward_streams.send(&self.shared, to, call, timeout).await?;
+        self.shared.record_response_time(to);
         Ok(reply)
+    }
+}
+
+impl Replication {
+    #[deprecated(note = "renamed to `supports_encrypted_ids`")]
+    #[doc(hidden)]
+    pub fn opens_sealed_ids(&self, replica: ReplicaId) -> bool {
+        self.supports_encrypted_ids(replica)
     }
 }

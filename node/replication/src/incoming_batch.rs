@@ -13,32 +13,45 @@ use super::replica::AppliedBatch;
 /// The metadata of a received batch, kept while the engine applies the batch's entries.
 #[derive(Debug)]
 pub struct IncomingBatch {
-    entries: u64,
-    relay: bool,
+    entry_count: u64,
+    should_relay: bool,
     /// The entries whose origin requested a confirmation.
-    asked: BTreeSet<(Partition, Origin, u64)>,
+    dots_to_confirm: BTreeSet<(Partition, Origin, u64)>,
 }
 
 impl IncomingBatch {
     /// Captures the metadata of `batch`. Call this before the engine consumes the entries.
     #[must_use]
     pub fn new(batch: &DecodedBatch, partition_count: u32) -> Self {
-        let asked = batch.entries.iter().filter(|entry| entry.ack);
+        let needing_confirmation = batch.entries.iter().filter(|entry| entry.ack);
         let dot = |entry: &sojourn_storage::engine::LogEntry| {
             (entry.key.partition(partition_count), entry.origin, entry.seq)
         };
-        Self { entries: batch.entries.len() as u64, relay: batch.relay, asked: asked.map(dot).collect() }
+        Self {
+            entry_count: batch.entries.len() as u64,
+            should_relay: batch.relay,
+            dots_to_confirm: needing_confirmation.map(dot).collect(),
+        }
     }
 
     /// Combines the metadata with the engine's result. Returns the event for the core, and the dots to
     /// confirm once the log is synced.
     #[must_use]
-    pub fn done(self, from: ReplicaId, link: u64, applied: AppliedBatch) -> (Event, Vec<(Partition, Dot)>) {
-        let is_asked =
-            |(partition, dot): &(Partition, Dot)| self.asked.contains(&(*partition, dot.origin, dot.seq));
+    pub fn finish(self, from: ReplicaId, link: u64, applied: AppliedBatch) -> (Event, Vec<(Partition, Dot)>) {
+        let needs_confirmation = |(partition, dot): &(Partition, Dot)| {
+            self.dots_to_confirm.contains(&(*partition, dot.origin, dot.seq))
+        };
         // Confirm duplicates too, but not entries that the engine rejected or deferred.
-        let asked = applied.present.into_iter().filter(is_asked).collect();
-        let pass_on = if self.relay { applied.new } else { Vec::new() };
-        (Event::EntriesApplied { from, link, taken: self.entries, pass_on }, asked)
+        let to_confirm = applied.present.into_iter().filter(needs_confirmation).collect();
+        let pass_on = if self.should_relay { applied.new } else { Vec::new() };
+        (Event::EntriesApplied { from, link, taken: self.entry_count, pass_on }, to_confirm)
+    }
+}
+
+impl IncomingBatch {
+    #[deprecated(note = "renamed to `finish`")]
+    #[doc(hidden)]
+    pub fn done(self, from: ReplicaId, link: u64, applied: AppliedBatch) -> (Event, Vec<(Partition, Dot)>) {
+        self.finish(from, link, applied)
     }
 }

@@ -14,17 +14,18 @@ use tonic::{Response, Status, Streaming};
 
 use super::driver::{Replication, Shared};
 use super::forward::ForwardError;
-use super::lane::{Batches, Method};
+use super::request_stream::{BatchingStream, StreamingMethod};
 
 /// Handles the Redis key requests that other nodes send to this node as a partition's owner.
 pub trait KeyHandler: Send + Sync + 'static {
+    /// Serves a request for Redis keys that this node owns.
     fn handle(self: Arc<Self>, request: pb::KeyRequest) -> BoxFuture<'static, pb::KeyResponse>;
 }
 
 /// The `Keys` RPC, which carries requests for Redis keys.
 pub(super) struct KeysMethod;
 
-impl Method for KeysMethod {
+impl StreamingMethod for KeysMethod {
     type Request = pb::KeyRequest;
     type Response = pb::KeyResponse;
     type Responses = pb::KeyResponses;
@@ -33,15 +34,15 @@ impl Method for KeysMethod {
         request.id = id;
     }
 
-    fn split(message: pb::KeyResponses) -> impl Iterator<Item = (u64, pb::KeyResponse)> {
+    fn split_responses(message: pb::KeyResponses) -> impl Iterator<Item = (u64, pb::KeyResponse)> {
         message.responses.into_iter().map(|response| (response.id, response))
     }
 
-    fn open(
+    fn open_stream(
         mut client: ReplicationServiceClient<Channel>,
         queue: mpsc::UnboundedReceiver<pb::KeyRequest>,
     ) -> BoxFuture<'static, Result<Response<Streaming<pb::KeyResponses>>, Status>> {
-        let messages = Batches { queue, message: |requests| pb::KeyRequests { requests } };
+        let messages = BatchingStream { queue, build_message: |requests| pb::KeyRequests { requests } };
         Box::pin(async move { client.keys(messages).await })
     }
 }
@@ -54,7 +55,7 @@ impl Replication {
         request: pb::KeyRequest,
         timeout: Duration,
     ) -> Result<pb::KeyResponse, ForwardError> {
-        self.shared.key_lanes.send(&self.shared, to, request, timeout).await
+        self.shared.key_request_streams.send(&self.shared, to, request, timeout).await
     }
 
     /// Sets the handler for incoming Redis key requests. Replication keeps only a weak reference to the
@@ -70,7 +71,7 @@ impl Shared {
     ///
     /// At shutdown, the response stream ends only after every accepted request has a response. The sender
     /// therefore knows that the requests without a response did not run.
-    pub(super) fn serve_keys(
+    pub(super) fn serve_key_requests(
         &self,
         mut messages: Streaming<pb::KeyRequests>,
     ) -> Result<BoxStream<'static, Result<pb::KeyResponses, Status>>, Status> {
@@ -79,7 +80,7 @@ impl Shared {
         // An unbounded channel is safe, because the sender's `replication.forward_bytes_max` limits the
         // requests in flight.
         let (responses, queue) = mpsc::unbounded_channel();
-        let stopping = self.stopping.child_token();
+        let stopping = self.shutdown_token.child_token();
         self.spawn("replication.keys", async move {
             let mut running = FuturesUnordered::new();
             let mut is_open = true;
@@ -92,13 +93,13 @@ impl Shared {
                     () = stopping.cancelled(), if is_open => is_open = false,
                     message = messages.message(), if is_open => match message {
                         Ok(Some(message)) => {
-                            running.extend(message.requests.into_iter().map(|it| handler.clone().handle(it)));
+                            running.extend(message.requests.into_iter().map(|request| handler.clone().handle(request)));
                         }
                         Ok(None) | Err(_) => is_open = false,
                     },
                 }
             }
         });
-        Ok(Batches { queue, message: |responses| Ok(pb::KeyResponses { responses }) }.boxed())
+        Ok(BatchingStream { queue, build_message: |responses| Ok(pb::KeyResponses { responses }) }.boxed())
     }
 }

@@ -7,12 +7,12 @@ use sojourn_membership::{Membership, MembershipWatch};
 use sojourn_model::session::{Key, Partition, ReplicaId};
 
 use super::Consistency;
-use super::fetch::{Fetched, KEYS_MAX, by_partition, gather};
+use super::fetch::{FETCH_KEYS_MAX, PeerRecord, by_partition, read_from_quorum};
 use super::replica::Replica;
 
 /// Returns whether this node expires the idle sessions of `partition`. Only the replica with the lowest ID
 /// does, which avoids duplicate work. A failover would not help, because every replica must respond.
-fn asks(membership: &Membership, me: ReplicaId, partition: Partition) -> bool {
+fn is_lapse_coordinator(membership: &Membership, me: ReplicaId, partition: Partition) -> bool {
     let replicas = membership.layout.write_replicas(partition);
     replicas.and_then(|replicas| replicas.values().flatten().min()) == Some(&me)
 }
@@ -22,7 +22,7 @@ fn asks(membership: &Membership, me: ReplicaId, partition: Partition) -> bool {
 /// Skips partitions in which this node is not the replica with the lowest ID. Also skips a batch of keys if
 /// any replica does not respond within `timeout`. `fetch_heads` returns a replica's newest layout version,
 /// and its records for the keys without their content.
-pub async fn lapse_idle<Answer: Future<Output = Option<(u64, Vec<Fetched>)>>>(
+pub async fn lapse_idle<Answer: Future<Output = Option<(u64, Vec<PeerRecord>)>>>(
     engine: &dyn Replica,
     membership: &MembershipWatch,
     me: ReplicaId,
@@ -30,22 +30,23 @@ pub async fn lapse_idle<Answer: Future<Output = Option<(u64, Vec<Fetched>)>>>(
     timeout: Duration,
     fetch_heads: impl Fn(ReplicaId, Vec<Key>) -> Answer,
 ) -> usize {
-    let mut ended = 0;
+    let mut expired_count = 0;
     let by_partition = by_partition(membership, keys);
     for (partition, keys) in &by_partition {
-        for keys in keys.chunks(KEYS_MAX) {
+        for keys in keys.chunks(FETCH_KEYS_MAX) {
             // Check before every batch, because the layout may change during the fetches.
-            if !asks(&membership.borrow(), me, *partition) {
+            if !is_lapse_coordinator(&membership.borrow(), me, *partition) {
                 break;
             }
             let fetch_heads = |replica| fetch_heads(replica, keys.to_vec());
             let heads = if sojourn_model::injected_bug!(IdleIsEndedUnasked) {
                 Ok(Vec::new())
             } else {
-                gather(membership.clone(), me, *partition, Consistency::All, timeout, fetch_heads).await
+                read_from_quorum(membership.clone(), me, *partition, Consistency::All, timeout, fetch_heads)
+                    .await
             };
             match heads {
-                Ok(heads) => ended += lapse_by(engine, *partition, keys, &heads).await,
+                Ok(heads) => expired_count += lapse_using_heads(engine, *partition, keys, &heads).await,
                 Err(shortfall) => {
                     sojourn_base::debug!(
                         partition = partition.0,
@@ -56,21 +57,26 @@ pub async fn lapse_idle<Answer: Future<Output = Option<(u64, Vec<Fetched>)>>>(
             }
         }
     }
-    ended
+    expired_count
 }
 
 /// Expires each session in `keys` that is idle according to `heads`, and returns how many it expired. `heads`
 /// contains one response after another, each with one item per key in the order of `keys`.
-async fn lapse_by(engine: &dyn Replica, partition: Partition, keys: &[Key], heads: &[Fetched]) -> usize {
-    let mut ended = 0;
+async fn lapse_using_heads(
+    engine: &dyn Replica,
+    partition: Partition,
+    keys: &[Key],
+    heads: &[PeerRecord],
+) -> usize {
+    let mut expired_count = 0;
     for (index, key) in keys.iter().enumerate() {
-        let of_key = heads.iter().skip(index).step_by(keys.len()).filter_map(|it| it.state.clone());
-        match engine.lapse(*key, of_key.collect()).await {
-            Ok(has_ended) => ended += usize::from(has_ended),
+        let key_heads = heads.iter().skip(index).step_by(keys.len()).filter_map(|head| head.state.clone());
+        match engine.lapse(*key, key_heads.collect()).await {
+            Ok(has_expired) => expired_count += usize::from(has_expired),
             Err(error) => {
                 sojourn_base::debug!(partition = partition.0, %error, "cannot clean up an idle session")
             }
         }
     }
-    ended
+    expired_count
 }

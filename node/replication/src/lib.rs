@@ -17,48 +17,61 @@ mod consistency;
 pub mod core;
 mod coverage;
 pub mod driver;
-mod engine;
+mod engine_adapter;
 mod fetch;
 mod forward;
 mod incoming_batch;
 mod key_requests;
-mod lane;
 mod lapse;
 mod lookup;
 mod quorum;
-mod reach;
+mod reachability;
+mod record_comparison;
 mod region;
-mod release;
 mod replica;
+mod request_stream;
 mod transfer;
 mod varint;
 pub mod vectors;
 
 pub use acks::{AckShortfall, Acks};
-pub use broadcast::{Broadcast, Queued};
+pub use broadcast::{Broadcast, QueuedBroadcast};
 pub use config::{ReplicationConfig, ReplicationConfigError};
 pub use consistency::Consistency;
-pub use core::{Company, Handover, PeerState};
+pub use core::{Handover, PeerState, RegionConnectivity};
 pub use coverage::{Coverage, RegionCoverage, coverage};
 pub use driver::{
-    LinkOrigin, PROTOCOL_VERSION, Refusal, Replication, ReplicationServer, SentBytes, caller, check_caller,
-    check_hello, complete_all, hello,
+    LinkOrigin, PROTOCOL_VERSION, PeerRejection, Replication, ReplicationServer, SentBytes, caller,
+    check_caller, check_hello, complete_partition_records, hello,
 };
 pub use fetch::{
-    COMPLETED_KEYS_MAX, FetchError, Fetched, ReadShortfall, Wanted, answer, by_partition, complete, gather,
-    nearest_first, read_answer,
+    FetchError, FetchScope, PARTIAL_RECORDS_PER_FETCH_MAX, PeerRecord, ReadShortfall, by_partition,
+    complete_partial_records, decode_fetch_response, nearest_first, read_from_quorum, serve_fetch_request,
 };
 pub use forward::{ForwardError, ForwardHandler};
 pub use incoming_batch::IncomingBatch;
 pub use key_requests::KeyHandler;
-pub use lane::MESSAGE_BYTES;
 pub use lapse::lapse_idle;
-pub use lookup::{Doubt, Lookups, Peers, Poll, Unknown, doubt};
-pub use quorum::needed;
-pub use reach::{unless_silent, wait_acks};
+pub use lookup::{LookupMiss, Lookups, Peers, PossiblyStaleDenial, ReplicaPoll, check_denial_staleness};
+pub use quorum::required_replicas;
+pub use reachability::{timeout_if_unlinked, wait_acks};
+pub use record_comparison::compare_records;
 pub use region::{Owner, RegionView};
-pub use release::compare_records;
 pub use replica::{
-    AppliedBatch, Commits, FullState, KeysToAsk, NewEntries, Replica, ReplicaError, SyncReports,
+    AppliedBatch, Commits, FullState, KeySubscription, NewEntries, Replica, ReplicaError, SyncReports,
 };
+pub use request_stream::MESSAGE_TARGET_BYTES;
 pub use transfer::{TransferError, TransferIn, TransferOut};
+
+// Former names of the items above.
+#[allow(deprecated, reason = "released paths keep working")]
+#[doc(hidden)]
+pub use {
+    self::core::Company,
+    self::driver::{Refusal, complete_all},
+    self::fetch::{COMPLETED_KEYS_MAX, Fetched, Wanted, answer, complete, gather, read_answer},
+    self::lookup::{Doubt, Poll, Unknown, doubt},
+    self::quorum::needed,
+    self::reachability::unless_silent,
+    self::replica::KeysToAsk,
+};

@@ -13,8 +13,12 @@ use super::Consistency;
 
 /// Returns how many replicas `level` requires in each region, for a request that is handled in `region`.
 #[must_use]
-pub fn needed(level: Consistency, region: &str, replicas: &RegionReplicas) -> BTreeMap<String, usize> {
-    let of = |name: &String, replicas: &Vec<ReplicaId>| {
+pub fn required_replicas(
+    level: Consistency,
+    region: &str,
+    replicas: &RegionReplicas,
+) -> BTreeMap<String, usize> {
+    let required_in = |name: &String, replicas: &Vec<ReplicaId>| {
         let majority = if sojourn_model::injected_bug!(MajorityIsHalf) {
             replicas.len() / 2
         } else {
@@ -35,7 +39,7 @@ pub fn needed(level: Consistency, region: &str, replicas: &RegionReplicas) -> BT
         }
     };
     let regions = replicas.iter().filter(|(_, replicas)| !replicas.is_empty());
-    regions.map(|(name, replicas)| (name.clone(), of(name, replicas))).collect()
+    regions.map(|(name, replicas)| (name.clone(), required_in(name, replicas))).collect()
 }
 
 /// The quorums that one request must reach under a given layout.
@@ -46,14 +50,14 @@ pub(super) struct Quorums {
     layout_version: u64,
     /// The current replica set and, during rebalancing, the next one, each with its required count per
     /// region. A request must satisfy all of them.
-    sets: Vec<(RegionReplicas, BTreeMap<String, usize>)>,
+    quorum_sets: Vec<(RegionReplicas, BTreeMap<String, usize>)>,
     /// All replicas that can count toward a quorum.
     replicas: RegionReplicas,
 }
 
 /// A request's progress toward its quorums.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Tally {
+pub(super) struct QuorumTally {
     /// The number of replicas that count toward the quorums, by region.
     pub(super) reached: BTreeMap<String, usize>,
     /// The number of replicas that are still needed, by region. Regions with enough replicas are omitted.
@@ -72,36 +76,43 @@ impl Quorums {
         let layout = &membership.layout;
         let region = membership.nodes.get(&me).map_or("", |node| node.region.as_str());
         // `LocalOne` needs only a replica that serves now, so it ignores the next layout.
-        let one = level == Consistency::LocalOne;
-        let sets = layout.quorum_sets(partition).take(if one { 1 } else { 2 });
-        let sets = sets.map(|set| (set.clone(), needed(level, region, set))).collect();
+        let is_local_one = level == Consistency::LocalOne;
+        let quorum_sets = layout.quorum_sets(partition).take(if is_local_one { 1 } else { 2 });
+        let quorum_sets =
+            quorum_sets.map(|set| (set.clone(), required_replicas(level, region, set))).collect();
         let replicas = layout.write_replicas(partition)?.clone();
-        Some(Self { layout_version: layout.newest_version(), sets, replicas })
+        Some(Self { layout_version: layout.newest_version(), quorum_sets, replicas })
     }
 
     /// Returns the replicas in the regions from which at least one replica is required.
-    pub(super) fn candidates(&self) -> impl Iterator<Item = ReplicaId> {
-        let needs = |region: &String| {
-            self.sets.iter().any(|(_, needed)| needed.get(region).is_some_and(|count| *count > 0))
+    pub(super) fn candidate_replicas(&self) -> impl Iterator<Item = ReplicaId> {
+        let is_required = |region: &String| {
+            self.quorum_sets.iter().any(|(_, needed)| needed.get(region).is_some_and(|count| *count > 0))
         };
-        self.replicas.iter().filter(move |(region, _)| needs(region)).flat_map(|(_, ids)| ids).copied()
+        self.replicas.iter().filter(move |(region, _)| is_required(region)).flat_map(|(_, ids)| ids).copied()
     }
 
     /// Counts the replicas for which `has_responded` returns true. Excludes a replica if `layout_version_of`
     /// reports a newer layout than the one that these quorums are based on.
-    pub(super) fn tally(&self, has: impl Fn(ReplicaId) -> bool, known: impl Fn(ReplicaId) -> u64) -> Tally {
-        let counts = |replica: &&ReplicaId| has(**replica) && known(**replica) <= self.layout_version;
-        let mut tally = Tally::default();
+    pub(super) fn tally(
+        &self,
+        has_responded: impl Fn(ReplicaId) -> bool,
+        layout_version_of: impl Fn(ReplicaId) -> u64,
+    ) -> QuorumTally {
+        let counts = |replica: &&ReplicaId| {
+            has_responded(**replica) && layout_version_of(**replica) <= self.layout_version
+        };
+        let mut tally = QuorumTally::default();
         for (region, replicas) in &self.replicas {
             tally.reached.insert(region.clone(), replicas.iter().filter(counts).count());
         }
-        for (set, needed) in &self.sets {
+        for (set, needed) in &self.quorum_sets {
             for (region, needed) in needed {
-                let is_there = |(name, _): &(&String, &Vec<ReplicaId>)| {
+                let is_in_region = |(name, _): &(&String, &Vec<ReplicaId>)| {
                     sojourn_model::injected_bug!(AcksCountAnyRegion) || *name == region
                 };
-                let there = set.iter().filter(is_there).flat_map(|(_, ids)| ids);
-                let reached = there.filter(counts).count();
+                let region_replicas = set.iter().filter(is_in_region).flat_map(|(_, ids)| ids);
+                let reached = region_replicas.filter(counts).count();
                 if *needed > reached {
                     let missing = tally.missing.entry(region.clone()).or_default();
                     // One replica can count in both sets, so report the larger shortfall instead of the sum.
@@ -113,6 +124,12 @@ impl Quorums {
     }
 }
 
+#[deprecated(note = "renamed to `required_replicas`")]
+#[doc(hidden)]
+pub fn needed(level: Consistency, region: &str, replicas: &RegionReplicas) -> BTreeMap<String, usize> {
+    required_replicas(level, region, replicas)
+}
+
 #[cfg(test)]
 pub(super) mod tests {
     use std::sync::Arc;
@@ -122,8 +139,8 @@ pub(super) mod tests {
 
     use super::*;
 
-    const OLD: u64 = 4;
-    const NEXT: u64 = 5;
+    const CURRENT_VERSION: u64 = 4;
+    const NEXT_VERSION: u64 = 5;
 
     fn layout(version: u64, replicas: &[u16]) -> Layout {
         let replicas = replicas.iter().copied().map(ReplicaId).collect();
@@ -132,7 +149,7 @@ pub(super) mod tests {
     }
 
     /// Returns a membership with `layout` in which replica 1 is the only node.
-    pub(crate) fn membership_of(layout: Layout) -> Membership {
+    pub(crate) fn membership_with_layout(layout: Layout) -> Membership {
         let me = Node {
             replica: ReplicaId(1),
             name: "n1".into(),
@@ -155,27 +172,31 @@ pub(super) mod tests {
         }
     }
 
-    fn missing(level: Consistency, layout: Layout, has: &[u16], known: u64) -> usize {
-        let quorums = Quorums::new(level, ReplicaId(1), &membership_of(layout), Partition(0)).unwrap();
-        let tally = quorums.tally(|replica| has.contains(&replica.0), |_| known);
+    fn count_missing(level: Consistency, layout: Layout, responded: &[u16], layout_version: u64) -> usize {
+        let quorums =
+            Quorums::new(level, ReplicaId(1), &membership_with_layout(layout), Partition(0)).unwrap();
+        let tally = quorums.tally(|replica| responded.contains(&replica.0), |_| layout_version);
         tally.missing.get("eu").copied().unwrap_or_default()
     }
 
     #[test]
-    fn during_a_change_a_quorum_is_one_of_the_old_and_one_of_the_new() {
-        let change = || layout(OLD, &[1, 2, 3]).toward(layout(NEXT, &[3, 4, 5]));
-        let lacks = |has: &[u16]| missing(Consistency::LocalQuorum, change(), has, OLD);
+    fn rebalancing_requires_quorum_of_old_and_new_replicas() {
+        let change =
+            || layout(CURRENT_VERSION, &[1, 2, 3]).with_next_layout(layout(NEXT_VERSION, &[3, 4, 5]));
+        let lacks = |has: &[u16]| count_missing(Consistency::LocalQuorum, change(), has, CURRENT_VERSION);
         assert_eq!(lacks(&[1, 2]), 2, "none of the new");
         assert_eq!(lacks(&[4, 5]), 2, "none of the old");
         assert_eq!(lacks(&[1, 3]), 1);
         assert_eq!(lacks(&[1, 3, 4]), 0);
-        assert_eq!(missing(Consistency::All, change(), &[1, 2, 3, 4], OLD), 1);
-        assert_eq!(missing(Consistency::LocalOne, change(), &[1], OLD), 0);
+        assert_eq!(count_missing(Consistency::All, change(), &[1, 2, 3, 4], CURRENT_VERSION), 1);
+        assert_eq!(count_missing(Consistency::LocalOne, change(), &[1], CURRENT_VERSION), 0);
     }
 
     #[test]
-    fn who_knows_a_newer_layout_does_not_count() {
-        let lacks = |known| missing(Consistency::LocalQuorum, layout(OLD, &[1, 2, 3]), &[1, 2], known);
-        assert_eq!((lacks(OLD), lacks(NEXT)), (0, 2));
+    fn replica_with_newer_layout_does_not_count() {
+        let lacks = |known| {
+            count_missing(Consistency::LocalQuorum, layout(CURRENT_VERSION, &[1, 2, 3]), &[1, 2], known)
+        };
+        assert_eq!((lacks(CURRENT_VERSION), lacks(NEXT_VERSION)), (0, 2));
     }
 }

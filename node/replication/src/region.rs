@@ -15,37 +15,40 @@ use super::core::{Event, LeaseState, Topology};
 use super::driver::Replication;
 
 /// A request extends lease renewal if the renewal would otherwise stop within this time.
-const WANT_AHEAD: Duration = Duration::from_secs(1);
+const RENEWAL_LEAD_TIME: Duration = Duration::from_secs(1);
 
 /// The node that commits a partition's Redis writes in this region.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Owner {
-    Here,
+    /// This node owns the partition.
+    ThisNode,
+    /// Another node of the region owns the partition.
     Peer(ReplicaId),
     /// A node that runs the previous release, which supports only session requests.
-    Outdated(ReplicaId),
+    LegacyPeer(ReplicaId),
     /// No replica in this region currently claims the partition.
-    Nobody,
+    Unowned,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Route {
+struct PartitionRoute {
     owner: Owner,
-    is_served_here: bool,
+    has_local_replica: bool,
 }
 
 /// A snapshot of this node's leases and of each partition's owner in the region.
 #[derive(Debug, Default)]
 pub struct RegionView {
     leases: LeaseState,
-    routes: Vec<Route>,
+    routes: Vec<PartitionRoute>,
     has_other_regions: bool,
-    is_complete: bool,
+    all_neighbors_are_claimants: bool,
 }
 
 impl RegionView {
+    /// Returns the node that owns the Redis keys of `partition` in this region.
     pub fn owner(&self, partition: Partition) -> Owner {
-        self.routes.get(usize::from(partition.0)).map_or(Owner::Nobody, |route| route.owner)
+        self.routes.get(usize::from(partition.0)).map_or(Owner::Unowned, |route| route.owner)
     }
 
     /// Returns whether this node's replica of `partition` is guaranteed to have every acknowledged write at
@@ -53,18 +56,19 @@ impl RegionView {
     #[inline]
     pub fn may_read(&self, partition: Partition, now: Duration) -> bool {
         // An owner that runs the previous release acknowledges writes without waiting for this node.
-        let is_current = |route: &Route| route.is_served_here && !matches!(route.owner, Owner::Outdated(_));
+        let is_readable =
+            |route: &PartitionRoute| route.has_local_replica && !matches!(route.owner, Owner::LegacyPeer(_));
         (now < self.leases.read_until || sojourn_model::injected_bug!(ReadWithoutLease))
-            && self.routes.get(usize::from(partition.0)).is_some_and(is_current)
+            && self.routes.get(usize::from(partition.0)).is_some_and(is_readable)
     }
 
     /// Returns whether this node is the only writer of `partition` in its region at `now`.
     pub fn may_write(&self, partition: Partition, now: Duration) -> bool {
-        now < self.leases.write_until && self.owner(partition) == Owner::Here
+        now < self.leases.write_until && self.owner(partition) == Owner::ThisNode
     }
 
     /// Returns the monotonic time before which no other node can take over this node's partitions.
-    pub fn write_until(&self) -> Duration {
+    pub fn write_lease_deadline(&self) -> Duration {
         self.leases.write_until
     }
 
@@ -76,9 +80,10 @@ impl RegionView {
 
     /// Returns whether any node in this region accepts Redis writes.
     pub fn has_owners(&self) -> bool {
-        !self.leases.claimants.is_empty() || !self.leases.outdated.is_empty()
+        !self.leases.claimants.is_empty() || !self.leases.nodes_without_lease_support.is_empty()
     }
 
+    /// Returns whether the cluster has more than one region.
     pub fn has_other_regions(&self) -> bool {
         self.has_other_regions
     }
@@ -86,27 +91,27 @@ impl RegionView {
     /// Returns whether a key that this region's owner does not have may exist on another node. That is
     /// possible if there are other regions, or if a neighbor has no ownership claim.
     pub fn may_miss_keys(&self) -> bool {
-        self.has_other_regions || !self.is_complete
+        self.has_other_regions || !self.all_neighbors_are_claimants
     }
 }
 
 /// The region view and its notifications. The driver updates the view, and the request service reads it.
 #[derive(Default)]
-pub(super) struct Region {
+pub(super) struct RegionState {
     /// The current leases and owners. Writers hold the read lock while they apply a write, so a change of
     /// owner waits for them.
     view: RwLock<RegionView>,
-    changed: Notify,
+    view_changed: Notify,
     /// Notified when a neighbor may have acknowledged writes.
-    pub(super) confirmed: Notify,
+    pub(super) writes_acked: Notify,
     /// Notified when a request waits for a write to reach the neighbors, so that the write is pushed without
     /// delay.
-    pub(super) push_wanted: Notify,
+    pub(super) push_requested: Notify,
     /// Notified when the core needs its next tick sooner than scheduled.
-    pub(super) tick_wanted: Notify,
+    pub(super) tick_rescheduled: Notify,
 }
 
-impl Region {
+impl RegionState {
     /// Updates the view and wakes its waiters. Must be called with the core locked, after each event that can
     /// change the leases.
     pub(super) fn publish(&self, leases: LeaseState, topology: &Topology, is_new_topology: bool) {
@@ -116,35 +121,36 @@ impl Region {
             return;
         }
         let mut view = self.view.write();
-        let is_rerouted =
-            view.leases.claimants != leases.claimants || view.leases.outdated != leases.outdated;
-        if is_rerouted || is_new_topology {
-            view.routes = routes(&leases, &topology.layout(), topology);
+        let owners_changed = view.leases.claimants != leases.claimants
+            || view.leases.nodes_without_lease_support != leases.nodes_without_lease_support;
+        if owners_changed || is_new_topology {
+            view.routes = compute_routes(&leases, &topology.layout(), topology);
             let peers = topology.peers();
             let is_local = |peer: &&ReplicaId| topology.region_of(**peer) == Some(topology.region());
             view.has_other_regions = !peers.iter().all(|peer| is_local(&peer));
-            view.is_complete = peers.iter().filter(is_local).all(|peer| leases.claimants.contains(peer));
+            view.all_neighbors_are_claimants =
+                peers.iter().filter(is_local).all(|peer| leases.claimants.contains(peer));
         }
         view.leases = leases;
         drop(view);
-        self.changed.notify_waiters();
+        self.view_changed.notify_waiters();
     }
 }
 
 /// Returns the route of every partition. Its owner is its first replica in the region that claims ownership
 /// or runs the previous release.
-fn routes(leases: &LeaseState, layout: &Layout, topology: &Topology) -> Vec<Route> {
+fn compute_routes(leases: &LeaseState, layout: &Layout, topology: &Topology) -> Vec<PartitionRoute> {
     let me = topology.me().replica;
     let owner = |replica: &ReplicaId| match leases.claimants.contains(replica) {
-        true if *replica == me => Some(Owner::Here),
+        true if *replica == me => Some(Owner::ThisNode),
         true => Some(Owner::Peer(*replica)),
-        false => leases.outdated.contains(replica).then_some(Owner::Outdated(*replica)),
+        false => leases.nodes_without_lease_support.contains(replica).then_some(Owner::LegacyPeer(*replica)),
     };
     let route = |regions: &sojourn_model::placement::RegionReplicas| {
         let replicas = regions.get(topology.region()).map_or(&[][..], Vec::as_slice);
-        Route {
-            owner: replicas.iter().find_map(owner).unwrap_or(Owner::Nobody),
-            is_served_here: replicas.contains(&me),
+        PartitionRoute {
+            owner: replicas.iter().find_map(owner).unwrap_or(Owner::Unowned),
+            has_local_replica: replicas.contains(&me),
         }
     };
     layout.partitions.iter().map(route).collect()
@@ -153,25 +159,26 @@ fn routes(leases: &LeaseState, layout: &Layout, topology: &Topology) -> Vec<Rout
 impl Replication {
     /// Sets whether this node serves requests. Only a node that serves requests may own partitions.
     pub fn set_serving(&self, is_serving: bool) {
-        self.shared.handle(Event::Serving(is_serving));
+        self.shared.handle_event(Event::ServingChanged(is_serving));
     }
 
     /// Returns the current region view, and keeps the leases renewed for a few more seconds.
     ///
     /// Do not hold the guard across an await, or while calling any other method of `Replication`.
-    pub fn region(&self, now: Duration) -> RwLockReadGuard<'_, RegionView> {
+    pub fn region_view(&self, now: Duration) -> RwLockReadGuard<'_, RegionView> {
         let region = &self.shared.region;
         let view = region.view.read();
-        if now + WANT_AHEAD < view.leases.wanted_until {
+        if now + RENEWAL_LEAD_TIME < view.leases.renew_until {
             return view;
         }
         // Release the read lock first, because handling the event takes the write lock to publish the new
         // view.
         drop(view);
-        self.shared.handle(Event::LeasesWanted);
+        self.shared.handle_event(Event::LeasesNeeded);
         region.view.read()
     }
 
+    /// Returns whether this node has an open link to `peer`.
     pub fn is_linked(&self, peer: ReplicaId) -> bool {
         self.shared.is_linked(peer)
     }
@@ -185,7 +192,7 @@ impl Replication {
 
     /// Returns a future that completes the next time the region view changes.
     pub fn region_changed(&self) -> Notified<'_> {
-        self.shared.region.changed.notified()
+        self.shared.region.view_changed.notified()
     }
 
     /// Waits until no replica in this region can serve a read that misses these local `writes`. Returns
@@ -193,25 +200,27 @@ impl Replication {
     pub async fn wait_for_region(&self, writes: &[(Partition, u64)]) -> bool {
         let shared = &self.shared;
         let written_at = shared.env.clock.monotonic();
-        let mut left = writes;
+        let mut remaining = writes;
         let mut is_replicated = true;
         loop {
             // Create the notification before checking, so that no acknowledgment is missed in between.
-            let confirmed = shared.region.confirmed.notified();
+            let confirmed = shared.region.writes_acked.notified();
             let now = shared.env.clock.monotonic();
             let until = {
                 let state = shared.state.lock();
                 loop {
-                    let Some(((partition, seq), rest)) = left.split_first() else { return is_replicated };
-                    let awaiting = state.core.awaiting(*partition, *seq, written_at, now);
-                    if awaiting.until > now {
-                        break awaiting.until;
+                    let Some(((partition, seq), rest)) = remaining.split_first() else {
+                        return is_replicated;
+                    };
+                    let awaiting = state.core.write_ack_status(*partition, *seq, written_at, now);
+                    if awaiting.wait_until > now {
+                        break awaiting.wait_until;
                     }
                     is_replicated &= awaiting.is_replicated;
-                    left = rest;
+                    remaining = rest;
                 }
             };
-            shared.region.push_wanted.notify_one();
+            shared.region.push_requested.notify_one();
             // The next iteration checks again, whether an acknowledgment arrived or the wait timed out.
             let _ = tokio::time::timeout(until - now, confirmed).await;
         }

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use sojourn_model::session::{Dot, Key, Origin, Partition, ReplicaId, Retired, VersionVector};
-use sojourn_storage::engine::{ClockVerdict, Covered, DiskMark, Gap, LogEntry, LogPage, LogRange};
+use sojourn_model::session::{Dot, Key, Origin, Partition, ReplicaId, RetiredOrigins, VersionVector};
+use sojourn_storage::engine::{ClockVerdict, DiskWatermark, Gap, LogEntry, LogPage, LogRange, WriteCoverage};
 
-use super::core::{ClockBounds, Held};
+use super::core::{ClockBounds, LocalState};
 
 /// An engine operation failed, for example because of a disk failure.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -62,14 +62,14 @@ pub trait Commits: Send {
 /// A subscription to the keys of records that must be checked with other replicas, such as partial records or
 /// idle sessions.
 #[async_trait]
-pub trait KeysToAsk: Send {
+pub trait KeySubscription: Send {
     /// Waits for keys and returns the next batch. Each key is returned at least once.
     async fn next(&mut self) -> Vec<Key>;
 }
 
 /// This node's local copy of the data, as replication uses it. The engine implements this trait.
 #[async_trait]
-pub trait Replica: Held + Send + Sync + 'static {
+pub trait Replica: LocalState + Send + Sync + 'static {
     /// Returns this node's origin: its replica ID and current incarnation.
     fn origin(&self) -> Origin;
 
@@ -90,10 +90,10 @@ pub trait Replica: Held + Send + Sync + 'static {
     fn commits(&self) -> Box<dyn Commits>;
 
     /// Subscribes to the keys of partial records, whose full state must be fetched from other replicas.
-    fn partial_keys(&self) -> Box<dyn KeysToAsk>;
+    fn partial_keys(&self) -> Box<dyn KeySubscription>;
 
     /// Subscribes to the keys of sessions that appear to have exceeded their idle timeout.
-    fn idle_keys(&self) -> Box<dyn KeysToAsk>;
+    fn idle_keys(&self) -> Box<dyn KeySubscription>;
 
     /// Returns a record's head: its encoded state without the content. Partial records also have a head.
     async fn head(&self, key: Key) -> Result<Option<Bytes>, ReplicaError>;
@@ -129,17 +129,17 @@ pub trait Replica: Held + Send + Sync + 'static {
 
     /// Removes retired origins from a partition's version vector. The records must already contain all writes
     /// of those origins.
-    fn retire(&self, partition: Partition, floors: Retired);
+    fn retire_origins(&self, partition: Partition, floors: RetiredOrigins);
 
     /// Checks whether the disk was restored from an old snapshot, by comparing it with the mark that a peer
     /// remembers.
-    fn compare_with_remembered(&self, remembered: DiskMark);
+    fn check_for_rollback(&self, remembered: DiskWatermark);
 
     /// Sets the monotonic time until which this node may serve requests from its own state.
-    fn set_current_until(&self, until: Duration);
+    fn set_serving_deadline(&self, until: Duration);
 
     /// Delays local writes until the monotonic time `until`. A zero duration ends the delay.
-    fn throttle(&self, until: Duration);
+    fn throttle_writes(&self, until: Duration);
 
     /// Merges whole records from a peer. If `covered` says that they complete a partition transfer, also
     /// advances the partition's version vector after the merge.
@@ -147,7 +147,7 @@ pub trait Replica: Held + Send + Sync + 'static {
         &self,
         partition: Partition,
         states: Vec<(Key, Bytes)>,
-        covered: Covered,
+        covered: WriteCoverage,
     ) -> Result<(), ReplicaError>;
 
     /// Returns up to `items_max` records of `partition` in key order, starting after the key `after`.
@@ -159,10 +159,10 @@ pub trait Replica: Held + Send + Sync + 'static {
     ) -> Result<Vec<(Key, Bytes)>, ReplicaError>;
 
     /// Returns the number of records in `partition`.
-    fn records(&self, partition: Partition) -> u64;
+    fn record_count(&self, partition: Partition) -> u64;
 
     /// Returns the encoded record for `key`, in the same form as [`Self::scan`].
-    async fn record(&self, key: Key) -> Result<Option<Bytes>, ReplicaError>;
+    async fn encoded_record(&self, key: Key) -> Result<Option<Bytes>, ReplicaError>;
 
     /// Returns the full state of one record, with the version vectors that describe it.
     async fn read(&self, key: Key) -> Result<FullState, ReplicaError>;
@@ -182,3 +182,7 @@ pub trait SyncReports: Send + Sync + 'static {
     /// disk.
     fn link_lost(&self, _peer: ReplicaId) {}
 }
+
+// Deprecated. A type alias cannot stand in for a trait or a constructor.
+#[doc(hidden)]
+pub use self::KeySubscription as KeysToAsk;

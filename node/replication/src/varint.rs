@@ -1,9 +1,9 @@
 //! Varint helpers, and a bounds-checked reader for the bytes that peers send.
 
 use bytes::{Buf, Bytes};
-use sojourn_model::session::varint::take;
+use sojourn_model::session::varint::read_varint;
 
-pub(super) use sojourn_model::session::varint::{VarintError as ReadError, put};
+pub(super) use sojourn_model::session::varint::{VarintError as ReadError, write_varint};
 
 /// ZigZag-encodes a signed integer, so that values close to zero have short varints.
 pub(super) fn zigzag(value: i64) -> u64 {
@@ -33,31 +33,31 @@ impl Reader {
         self.bytes.len()
     }
 
-    pub(super) fn byte(&mut self) -> Result<u8, ReadError> {
-        Ok(self.take(1)?[0])
+    pub(super) fn read_byte(&mut self) -> Result<u8, ReadError> {
+        Ok(self.read_bytes(1)?[0])
     }
 
-    pub(super) fn take(&mut self, length: usize) -> Result<Bytes, ReadError> {
+    pub(super) fn read_bytes(&mut self, length: usize) -> Result<Bytes, ReadError> {
         if length > self.bytes.len() {
-            return Err(ReadError::Short);
+            return Err(ReadError::Truncated);
         }
         Ok(self.bytes.split_to(length))
     }
 
-    pub(super) fn rest(&mut self) -> Bytes {
+    pub(super) fn read_remaining(&mut self) -> Bytes {
         std::mem::take(&mut self.bytes)
     }
 
-    pub(super) fn varint(&mut self) -> Result<u64, ReadError> {
+    pub(super) fn read_varint(&mut self) -> Result<u64, ReadError> {
         let mut rest = &self.bytes[..];
-        let value = take(&mut rest)?;
-        let read = self.bytes.len() - rest.len();
-        self.bytes.advance(read);
+        let value = read_varint(&mut rest)?;
+        let consumed = self.bytes.len() - rest.len();
+        self.bytes.advance(consumed);
         Ok(value)
     }
 
     /// Reads a varint and converts it to `T`. Fails if the value does not fit.
-    pub(super) fn number<T: TryFrom<u64>>(&mut self) -> Result<T, ReadError> {
-        T::try_from(self.varint()?).map_err(|_| ReadError::TooBig)
+    pub(super) fn read_varint_as<T: TryFrom<u64>>(&mut self) -> Result<T, ReadError> {
+        T::try_from(self.read_varint()?).map_err(|_| ReadError::Overflow)
     }
 }

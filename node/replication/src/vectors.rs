@@ -37,18 +37,18 @@ pub fn encode(vectors: &PartitionVectors) -> Vec<u8> {
         origins.insert(*origin, 0);
     }
     let mut out = Vec::with_capacity(vectors.len() * 16);
-    varint::put(&mut out, origins.len() as u64);
-    for (number, (origin, slot)) in origins.iter_mut().enumerate() {
-        *slot = number as u64;
-        varint::put(&mut out, u64::from(origin.replica.0));
-        varint::put(&mut out, u64::from(origin.incarnation));
+    varint::write_varint(&mut out, origins.len() as u64);
+    for (index, (origin, slot)) in origins.iter_mut().enumerate() {
+        *slot = index as u64;
+        varint::write_varint(&mut out, u64::from(origin.replica.0));
+        varint::write_varint(&mut out, u64::from(origin.incarnation));
     }
     for (partition, vector) in vectors {
-        varint::put(&mut out, u64::from(partition.0));
-        varint::put(&mut out, vector.dots.len() as u64);
+        varint::write_varint(&mut out, u64::from(partition.0));
+        varint::write_varint(&mut out, vector.dots.len() as u64);
         for (origin, seq) in &vector.dots {
-            varint::put(&mut out, origins.get(origin).copied().unwrap_or_default());
-            varint::put(&mut out, *seq);
+            varint::write_varint(&mut out, origins.get(origin).copied().unwrap_or_default());
+            varint::write_varint(&mut out, *seq);
         }
     }
     out
@@ -57,24 +57,24 @@ pub fn encode(vectors: &PartitionVectors) -> Vec<u8> {
 /// Decodes version vectors. Memory use is proportional to the size of the input.
 pub fn decode(bytes: Bytes) -> Result<PartitionVectors, VectorsError> {
     let mut reader = Reader::new(bytes);
-    let count: usize = reader.number()?;
+    let origin_count: usize = reader.read_varint_as()?;
     // Each origin takes at least two bytes. Check before allocating, so that a bad count cannot exhaust
     // memory.
-    if count > reader.remaining() / 2 {
+    if origin_count > reader.remaining() / 2 {
         return Err(VectorsError);
     }
-    let mut origins = Vec::with_capacity(count);
-    for _ in 0..count {
-        let replica = ReplicaId(reader.number()?);
-        origins.push(Origin { replica, incarnation: reader.number()? });
+    let mut origins = Vec::with_capacity(origin_count);
+    for _ in 0..origin_count {
+        let replica = ReplicaId(reader.read_varint_as()?);
+        origins.push(Origin { replica, incarnation: reader.read_varint_as()? });
     }
     let mut vectors = PartitionVectors::new();
     while !reader.is_empty() {
-        let partition = Partition(reader.number()?);
+        let partition = Partition(reader.read_varint_as()?);
         let vector = vectors.entry(partition).or_default();
-        for _ in 0..reader.varint()? {
-            let origin = origins.get(reader.number::<usize>()?).ok_or(VectorsError)?;
-            vector.dots.insert(*origin, reader.varint()?);
+        for _ in 0..reader.read_varint()? {
+            let origin = origins.get(reader.read_varint_as::<usize>()?).ok_or(VectorsError)?;
+            vector.dots.insert(*origin, reader.read_varint()?);
         }
     }
     Ok(vectors)

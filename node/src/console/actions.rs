@@ -14,21 +14,21 @@ use sojourn_proto::feed::v1::explain_service_client::ExplainServiceClient;
 use tonic::service::Routes;
 use tonic::{Code, Request, Status};
 
-use super::login::{Refusal, starting};
-use super::{Console, Shown};
+use super::login::{ConsoleError, node_starting_error};
+use super::{Console, SharedConsole};
 
 /// The timeout for the gRPC request behind a console action.
-const TIMEOUT: Duration = Duration::from_secs(15);
+const ACTION_TIMEOUT: Duration = Duration::from_secs(15);
 
 #[derive(Deserialize)]
-pub(super) struct Asked {
+pub(super) struct ExplainParams {
     namespace: String,
     session_id: String,
 }
 
 /// A session's write history and replica states, as JSON for the console.
 #[derive(Serialize)]
-pub(super) struct Explained {
+pub(super) struct ExplanationView {
     partition: u32,
     liveness: String,
     created_at_ms: u64,
@@ -59,9 +59,9 @@ struct ReplicaView {
 
 /// The JSON body of a request to plan or apply a change to one node.
 #[derive(Deserialize)]
-pub(super) struct Change {
+pub(super) struct NodeChangeParams {
     node: String,
-    action: Action,
+    action: NodeChangeAction,
     #[serde(default)]
     weight: u32,
     #[serde(default)]
@@ -70,7 +70,7 @@ pub(super) struct Change {
 
 #[derive(Clone, Copy, Deserialize)]
 #[serde(rename_all = "lowercase")]
-enum Action {
+enum NodeChangeAction {
     Drain,
     Return,
     Remove,
@@ -79,15 +79,15 @@ enum Action {
 
 /// The predicted effects of a node change, as JSON for the console.
 #[derive(Serialize)]
-pub(super) struct Plan {
+pub(super) struct ChangePlanView {
     moved_partitions: usize,
     lost_partitions: usize,
     missing_entries: u64,
-    regions: Vec<RegionPlan>,
+    regions: Vec<RegionPlanView>,
 }
 
 #[derive(Serialize)]
-struct RegionPlan {
+struct RegionPlanView {
     region: String,
     replicas: u32,
     replicas_after: u32,
@@ -100,41 +100,51 @@ pub(super) struct LogFilter {
 
 impl Console {
     /// Returns the console if the node has started and the request comes from a logged-in operator.
-    fn of_operator<'c>(console: &'c Shown, headers: &HeaderMap) -> Result<&'c Self, Refusal> {
-        let console = console.get().ok_or_else(starting)?;
-        console.logins.check(headers)?;
+    fn require_operator<'c>(
+        console: &'c SharedConsole,
+        headers: &HeaderMap,
+    ) -> Result<&'c Self, ConsoleError> {
+        let console = console.get().ok_or_else(node_starting_error)?;
+        console.logins.require_login(headers)?;
         Ok(console)
     }
 
-    fn cluster(&self) -> ClusterServiceClient<Routes> {
-        ClusterServiceClient::new(self.here.clone())
+    fn cluster_client(&self) -> ClusterServiceClient<Routes> {
+        ClusterServiceClient::new(self.local_services.clone())
     }
 }
 
-pub(super) async fn explain(
-    State(console): State<Shown>,
+pub(super) async fn explain_session(
+    State(console): State<SharedConsole>,
     headers: HeaderMap,
-    Json(Asked { namespace, session_id }): Json<Asked>,
-) -> Result<Json<Explained>, Refusal> {
-    let console = Console::of_operator(&console, &headers)?;
+    Json(ExplainParams { namespace, session_id }): Json<ExplainParams>,
+) -> Result<Json<ExplanationView>, ConsoleError> {
+    let console = Console::require_operator(&console, &headers)?;
     let request = feed::ExplainRequest { namespace, session_id: session_id.trim().to_owned() };
-    let answer = ExplainServiceClient::new(console.here.clone()).explain(timed(request)).await;
-    Ok(Json(answer.map_err(refused)?.into_inner().into()))
+    let response = ExplainServiceClient::new(console.local_services.clone())
+        .explain(request_with_timeout(request))
+        .await;
+    Ok(Json(response.map_err(to_console_error)?.into_inner().into()))
 }
 
-pub(super) async fn plan(
-    State(console): State<Shown>,
+pub(super) async fn plan_node_change(
+    State(console): State<SharedConsole>,
     headers: HeaderMap,
-    Json(change): Json<Change>,
-) -> Result<Json<Plan>, Refusal> {
-    let console = Console::of_operator(&console, &headers)?;
-    let plan = console.cluster().plan_node_change(timed(change.into())).await.map_err(refused)?.into_inner();
-    let region = |it: cluster::RegionReplicas| RegionPlan {
+    Json(change): Json<NodeChangeParams>,
+) -> Result<Json<ChangePlanView>, ConsoleError> {
+    let console = Console::require_operator(&console, &headers)?;
+    let plan = console
+        .cluster_client()
+        .plan_node_change(request_with_timeout(change.into()))
+        .await
+        .map_err(to_console_error)?
+        .into_inner();
+    let region = |it: cluster::RegionReplicas| RegionPlanView {
         region: it.region,
         replicas: it.replicas,
         replicas_after: it.replicas_after,
     };
-    Ok(Json(Plan {
+    Ok(Json(ChangePlanView {
         moved_partitions: plan.moves.len(),
         lost_partitions: plan.lost_partitions.len(),
         missing_entries: plan.missing_entries,
@@ -142,39 +152,44 @@ pub(super) async fn plan(
     }))
 }
 
-pub(super) async fn change(
-    State(console): State<Shown>,
+pub(super) async fn apply_node_change(
+    State(console): State<SharedConsole>,
     headers: HeaderMap,
-    Json(change): Json<Change>,
-) -> Result<StatusCode, Refusal> {
-    let console = Console::of_operator(&console, &headers)?;
+    Json(change): Json<NodeChangeParams>,
+) -> Result<StatusCode, ConsoleError> {
+    let console = Console::require_operator(&console, &headers)?;
     tracing::info!(
         node = change.node,
         action = change.action.as_str(),
         "an operator requested a node change in the console"
     );
-    console.cluster().change_nodes(timed(change.into())).await.map_err(refused)?;
+    console
+        .cluster_client()
+        .change_nodes(request_with_timeout(change.into()))
+        .await
+        .map_err(to_console_error)?;
     Ok(StatusCode::NO_CONTENT)
 }
 
 pub(super) async fn set_log_filter(
-    State(console): State<Shown>,
+    State(console): State<SharedConsole>,
     headers: HeaderMap,
     Json(LogFilter { log_filter }): Json<LogFilter>,
-) -> Result<Json<LogFilter>, Refusal> {
-    let console = Console::of_operator(&console, &headers)?;
+) -> Result<Json<LogFilter>, ConsoleError> {
+    let console = Console::require_operator(&console, &headers)?;
     let request = cluster::SetLogFilterRequest { log_filter };
-    let set = console.cluster().set_log_filter(request).await.map_err(refused)?.into_inner();
-    Ok(Json(LogFilter { log_filter: set.log_filter }))
+    let response =
+        console.cluster_client().set_log_filter(request).await.map_err(to_console_error)?.into_inner();
+    Ok(Json(LogFilter { log_filter: response.log_filter }))
 }
 
-fn timed<T>(message: T) -> Request<T> {
+fn request_with_timeout<T>(message: T) -> Request<T> {
     let mut request = Request::new(message);
-    request.set_timeout(TIMEOUT);
+    request.set_timeout(ACTION_TIMEOUT);
     request
 }
 
-fn refused(status: Status) -> Refusal {
+fn to_console_error(status: Status) -> ConsoleError {
     let code = match status.code() {
         Code::InvalidArgument => StatusCode::BAD_REQUEST,
         Code::NotFound => StatusCode::NOT_FOUND,
@@ -182,10 +197,10 @@ fn refused(status: Status) -> Refusal {
         Code::Internal => StatusCode::INTERNAL_SERVER_ERROR,
         _ => StatusCode::SERVICE_UNAVAILABLE,
     };
-    Refusal::new(code, status.message())
+    ConsoleError::new(code, status.message())
 }
 
-impl Action {
+impl NodeChangeAction {
     fn as_str(self) -> &'static str {
         match self {
             Self::Drain => "drain",
@@ -196,13 +211,13 @@ impl Action {
     }
 }
 
-impl From<Change> for cluster::NodeChange {
-    fn from(change: Change) -> Self {
+impl From<NodeChangeParams> for cluster::NodeChange {
+    fn from(change: NodeChangeParams) -> Self {
         let action = match change.action {
-            Action::Drain => cluster::NodeAction::Drain,
-            Action::Return => cluster::NodeAction::Return,
-            Action::Remove => cluster::NodeAction::Remove,
-            Action::Reweight => cluster::NodeAction::Reweight,
+            NodeChangeAction::Drain => cluster::NodeAction::Drain,
+            NodeChangeAction::Return => cluster::NodeAction::Return,
+            NodeChangeAction::Remove => cluster::NodeAction::Remove,
+            NodeChangeAction::Reweight => cluster::NodeAction::Reweight,
         };
         Self {
             node: change.node,
@@ -214,26 +229,26 @@ impl From<Change> for cluster::NodeChange {
     }
 }
 
-impl From<feed::ExplainResponse> for Explained {
+impl From<feed::ExplainResponse> for ExplanationView {
     fn from(explained: feed::ExplainResponse) -> Self {
         let write = |it: &feed::KnownWrite| WriteView {
             at_ms: it.at_ms,
-            kind: word(it.kind().as_str_name(), "WRITE_KIND_"),
+            kind: humanize_enum_name(it.kind().as_str_name(), "WRITE_KIND_"),
             name: it.name.clone(),
             node: it.replica_name.clone(),
             region: it.region.clone(),
-            verdict: word(it.verdict().as_str_name(), "VERDICT_"),
+            verdict: humanize_enum_name(it.verdict().as_str_name(), "VERDICT_"),
             size: it.size,
             amount: it.amount,
         };
         let replica = |it: &feed::ReplicaState| ReplicaView {
             name: it.name.clone(),
             region: it.region.clone(),
-            comparison: word(it.comparison().as_str_name(), "COMPARISON_"),
+            comparison: humanize_enum_name(it.comparison().as_str_name(), "COMPARISON_"),
         };
         Self {
             partition: explained.partition,
-            liveness: word(explained.liveness().as_str_name(), "LIVENESS_"),
+            liveness: humanize_enum_name(explained.liveness().as_str_name(), "LIVENESS_"),
             created_at_ms: explained.created_at_ms,
             expires_at_ms: explained.expires_at_ms,
             absolute_deadline_ms: explained.absolute_deadline_ms,
@@ -244,6 +259,6 @@ impl From<feed::ExplainResponse> for Explained {
 }
 
 /// Converts a protobuf enum name to display text. For example, `VERDICT_LOST_TO_END` becomes `lost to end`.
-fn word(name: &str, prefix: &str) -> String {
+fn humanize_enum_name(name: &str, prefix: &str) -> String {
     name.trim_start_matches(prefix).to_lowercase().replace('_', " ")
 }

@@ -11,15 +11,19 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 
-pub(super) async fn check(State(hosts): State<Arc<[String]>>, request: Request, next: Next) -> Response {
-    if is_allowed(&hosts, request.headers()) {
+pub(super) async fn require_allowed_host(
+    State(hosts): State<Arc<[String]>>,
+    request: Request,
+    next: Next,
+) -> Response {
+    if is_allowed_host(&hosts, request.headers()) {
         return next.run(request).await;
     }
     let message = "the console does not accept this host name; add it to api.console_hosts\n";
     (StatusCode::MISDIRECTED_REQUEST, message).into_response()
 }
 
-fn is_allowed(hosts: &[String], headers: &HeaderMap) -> bool {
+fn is_allowed_host(hosts: &[String], headers: &HeaderMap) -> bool {
     // Browsers send Fetch Metadata only to HTTPS and loopback URLs, and scripts cannot add it. This request
     // therefore came through a proxy with a valid certificate for the host name, which a rebinding attacker
     // does not have.
@@ -40,10 +44,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_addresses_known_names_and_https_proxies_are_allowed() {
+    fn allows_only_ip_addresses_known_hosts_and_https_proxies() {
         let allows = |headers: &[(&'static str, &str)]| {
             let headers = headers.iter().map(|(name, value)| (name.parse().unwrap(), value.parse().unwrap()));
-            is_allowed(&["eu-1.example".to_owned()], &headers.collect())
+            is_allowed_host(&["eu-1.example".to_owned()], &headers.collect())
         };
         for host in ["10.0.0.1:7081", "[::1]:7081", "localhost", "a.localhost:1", "EU-1.example.:7081"] {
             assert!(allows(&[("host", host)]), "{host}");

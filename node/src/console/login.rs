@@ -23,39 +23,39 @@ use sojourn_base::security::Passwords;
 use sojourn_service::access::{Access, LoginSource};
 use tokio_util::sync::CancellationToken;
 
-use super::Shown;
+use super::SharedConsole;
 
 const COOKIE_NAME: &str = "sojourn_console";
 
 /// How long a login may go unused before it expires.
-const IDLE: Duration = Duration::from_secs(30 * 60);
+const LOGIN_IDLE_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 
 /// The maximum number of concurrent logins. At the limit, a new login evicts the least recently used one.
 const LOGINS_MAX: usize = 64;
 
 /// An HTTP error response, with a message that the console displays.
 #[derive(Debug, Serialize)]
-pub(super) struct Refusal {
+pub(super) struct ConsoleError {
     #[serde(skip)]
     pub(super) status: StatusCode,
     /// The message to show to the operator.
     pub(super) error: String,
 }
 
-impl Refusal {
+impl ConsoleError {
     pub(super) fn new(status: StatusCode, error: impl Into<String>) -> Self {
         Self { status, error: error.into() }
     }
 }
 
-impl IntoResponse for Refusal {
+impl IntoResponse for ConsoleError {
     fn into_response(self) -> Response {
         (self.status, Json(self)).into_response()
     }
 }
 
 /// The hash of a login cookie. The cookie itself is never stored.
-type Digest = [u8; 32];
+type CookieHash = [u8; 32];
 
 /// The console's active logins.
 pub(super) struct Logins {
@@ -63,34 +63,34 @@ pub(super) struct Logins {
     access: Arc<Access>,
     env: Environment,
     /// The active logins, by cookie hash.
-    open: Mutex<BTreeMap<Digest, Login>>,
+    active: Mutex<BTreeMap<CookieHash, Login>>,
 }
 
 struct Login {
-    used_at: Duration,
+    last_used_at: Duration,
     /// Canceled when the console password changes, which invalidates this login.
     password_changed: CancellationToken,
 }
 
 #[derive(Deserialize)]
-pub(super) struct Password {
+pub(super) struct LoginParams {
     password: String,
 }
 
 impl Logins {
     pub(super) fn new(password: Arc<Passwords>, access: Arc<Access>, env: Environment) -> Self {
-        Self { password, access, env, open: Mutex::default() }
+        Self { password, access, env, active: Mutex::default() }
     }
 
     /// Returns whether a console password is configured.
-    pub(super) fn are_possible(&self) -> bool {
+    pub(super) fn is_enabled(&self) -> bool {
         !self.password.is_empty()
     }
 
     /// Fails unless the request has a valid login. Otherwise, resets that login's idle timeout.
-    pub(super) fn check(&self, headers: &HeaderMap) -> Result<(), Refusal> {
-        self.with_login(headers, |login| login.used_at = self.env.clock.monotonic())
-            .ok_or_else(login_required)
+    pub(super) fn require_login(&self, headers: &HeaderMap) -> Result<(), ConsoleError> {
+        self.with_login(headers, |login| login.last_used_at = self.env.clock.monotonic())
+            .ok_or_else(login_required_error)
     }
 
     /// Returns whether the request has a valid login. This does not reset the idle timeout, so an unattended
@@ -101,43 +101,48 @@ impl Logins {
 
     fn with_login(&self, headers: &HeaderMap, action: impl FnOnce(&mut Login)) -> Option<()> {
         let now = self.env.clock.monotonic();
-        let mut open = self.open.lock();
-        open.retain(|_, login| {
-            now.saturating_sub(login.used_at) < IDLE && !login.password_changed.is_cancelled()
+        let mut active = self.active.lock();
+        active.retain(|_, login| {
+            now.saturating_sub(login.last_used_at) < LOGIN_IDLE_TIMEOUT
+                && !login.password_changed.is_cancelled()
         });
-        open.get_mut(&digest(cookie(headers)?)).map(action)
+        active.get_mut(&hash_cookie(login_cookie(headers)?)).map(action)
     }
 
     /// Checks the password and creates a login. Returns the login's cookie value.
-    async fn open(&self, from: SocketAddr, given: &str) -> Result<String, Refusal> {
+    async fn create_login(&self, from: SocketAddr, submitted_password: &str) -> Result<String, ConsoleError> {
         // Reload the password now, so that a changed one works before the next periodic reload.
         self.password.reload();
         let missing = self
             .password
             .is_empty()
             .then(|| "login is disabled because api.console_password_file is not set".to_owned());
-        if let Some(problem) = missing.or_else(|| self.password.problem()) {
-            return Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, problem));
+        if let Some(problem) = missing.or_else(|| self.password.load_error()) {
+            return Err(ConsoleError::new(StatusCode::SERVICE_UNAVAILABLE, problem));
         }
         let source = LoginSource::new("console login", &from.to_string(), "");
-        let password_changed = self.access.log_in(source, || self.password.check("", given.as_bytes())).await;
         let password_changed =
-            password_changed.ok_or_else(|| Refusal::new(StatusCode::UNAUTHORIZED, "incorrect password"))?;
+            self.access.log_in(source, || self.password.verify("", submitted_password.as_bytes())).await;
+        let password_changed = password_changed
+            .ok_or_else(|| ConsoleError::new(StatusCode::UNAUTHORIZED, "incorrect password"))?;
         let cookie = URL_SAFE_NO_PAD.encode(self.env.rng.with(|rng| rng.random::<[u8; 32]>()));
-        let mut open = self.open.lock();
-        if open.len() >= LOGINS_MAX
+        let mut active = self.active.lock();
+        if active.len() >= LOGINS_MAX
             && let Some(oldest) =
-                open.iter().min_by_key(|(_, login)| login.used_at).map(|(digest, _)| *digest)
+                active.iter().min_by_key(|(_, login)| login.last_used_at).map(|(digest, _)| *digest)
         {
-            open.remove(&oldest);
+            active.remove(&oldest);
         }
-        open.insert(digest(&cookie), Login { used_at: self.env.clock.monotonic(), password_changed });
+        active.insert(
+            hash_cookie(&cookie),
+            Login { last_used_at: self.env.clock.monotonic(), password_changed },
+        );
         Ok(cookie)
     }
 }
 
-pub(super) fn login_required() -> Refusal {
-    Refusal::new(StatusCode::UNAUTHORIZED, "log in first")
+pub(super) fn login_required_error() -> ConsoleError {
+    ConsoleError::new(StatusCode::UNAUTHORIZED, "log in first")
 }
 
 pub(super) fn is_forwarded_https(headers: &HeaderMap) -> bool {
@@ -145,39 +150,40 @@ pub(super) fn is_forwarded_https(headers: &HeaderMap) -> bool {
 }
 
 pub(super) async fn log_in(
-    State(console): State<Shown>,
+    State(console): State<SharedConsole>,
     ConnectInfo(from): ConnectInfo<SocketAddr>,
     headers: HeaderMap,
-    Json(Password { password }): Json<Password>,
-) -> Result<Response, Refusal> {
-    let logins = &console.get().ok_or_else(starting)?.logins;
+    Json(LoginParams { password }): Json<LoginParams>,
+) -> Result<Response, ConsoleError> {
+    let logins = &console.get().ok_or_else(node_starting_error)?.logins;
     let is_https = is_forwarded_https(&headers);
     if !from.ip().to_canonical().is_loopback() && !is_https {
-        let why = "the console accepts passwords only from this machine or over HTTPS; use an SSH tunnel";
-        return Err(Refusal::new(StatusCode::FORBIDDEN, why));
+        let message = "the console accepts passwords only from this machine or over HTTPS; use an SSH tunnel";
+        return Err(ConsoleError::new(StatusCode::FORBIDDEN, message));
     }
-    let (cookie, secure) = (logins.open(from, &password).await?, if is_https { "; Secure" } else { "" });
+    let cookie = logins.create_login(from, &password).await?;
+    let secure = if is_https { "; Secure" } else { "" };
     tracing::info!(%from, "an operator logged in to the console");
     let cookie = format!("{COOKIE_NAME}={cookie}; Path=/console; HttpOnly; SameSite=Strict{secure}");
     Ok((StatusCode::NO_CONTENT, [(SET_COOKIE, cookie)]).into_response())
 }
 
-pub(super) async fn log_out(State(console): State<Shown>, headers: HeaderMap) -> StatusCode {
-    if let (Some(console), Some(cookie)) = (console.get(), cookie(&headers)) {
-        console.logins.open.lock().remove(&digest(cookie));
+pub(super) async fn log_out(State(console): State<SharedConsole>, headers: HeaderMap) -> StatusCode {
+    if let (Some(console), Some(cookie)) = (console.get(), login_cookie(&headers)) {
+        console.logins.active.lock().remove(&hash_cookie(cookie));
     }
     StatusCode::NO_CONTENT
 }
 
-pub(super) fn starting() -> Refusal {
-    Refusal::new(StatusCode::SERVICE_UNAVAILABLE, "the node is starting")
+pub(super) fn node_starting_error() -> ConsoleError {
+    ConsoleError::new(StatusCode::SERVICE_UNAVAILABLE, "the node is starting")
 }
 
-fn digest(cookie: &str) -> Digest {
+fn hash_cookie(cookie: &str) -> CookieHash {
     *blake3::hash(cookie.as_bytes()).as_bytes()
 }
 
-fn cookie(headers: &HeaderMap) -> Option<&str> {
+fn login_cookie(headers: &HeaderMap) -> Option<&str> {
     let cookies = headers.get_all(COOKIE).iter().filter_map(|cookies| cookies.to_str().ok());
     let mut pairs =
         cookies.flat_map(|cookies| cookies.split(';')).filter_map(|pair| pair.trim().split_once('='));

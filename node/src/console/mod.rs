@@ -8,8 +8,8 @@ mod hosts;
 mod login;
 mod page;
 mod state;
+mod status_poller;
 mod stream;
-mod survey;
 
 use std::sync::Arc;
 
@@ -25,7 +25,7 @@ use sojourn_service::access::Access;
 use tonic::service::Routes;
 
 use self::login::Logins;
-use self::survey::Survey;
+use self::status_poller::StatusPoller;
 
 /// The maximum number of open event streams, counted separately for anonymous and logged-in viewers. At the
 /// limit, a new stream evicts the oldest.
@@ -55,48 +55,57 @@ pub struct ConsoleParts {
 
 /// The web console of a running node.
 pub struct Console {
-    here: Routes,
-    survey: Survey,
+    local_services: Routes,
+    status_poller: StatusPoller,
     logins: Logins,
     logs: Option<Arc<Logs>>,
     /// The stream slots for viewers without a login, or `None` if viewing requires a login.
-    anonymous_viewers: Option<Arc<EvictingSlots>>,
-    operators: Arc<EvictingSlots>,
+    anonymous_slots: Option<Arc<EvictingSlots>>,
+    operator_slots: Arc<EvictingSlots>,
 }
 
 impl Console {
     /// Creates the console. It does not query any node until a viewer connects.
     #[must_use]
     pub fn new(parts: ConsoleParts) -> Self {
-        let ConsoleParts { here, own, membership, channels, logs, password, viewers_need_login, access, env } =
-            parts;
+        let ConsoleParts {
+            here: local_services,
+            own,
+            membership,
+            channels,
+            logs,
+            password,
+            viewers_need_login,
+            access,
+            env,
+        } = parts;
         Self {
             logins: Logins::new(password, access, env.clone()),
-            survey: Survey::new(here.clone(), own, membership, channels, env),
-            here,
+            status_poller: StatusPoller::new(local_services.clone(), own, membership, channels, env),
+            local_services,
             logs,
-            anonymous_viewers: (!viewers_need_login).then(|| EvictingSlots::new(VIEWERS_MAX)),
-            operators: EvictingSlots::new(VIEWERS_MAX),
+            anonymous_slots: (!viewers_need_login).then(|| EvictingSlots::new(VIEWERS_MAX)),
+            operator_slots: EvictingSlots::new(VIEWERS_MAX),
         }
     }
 }
 
 /// The console, which is set once the node has started.
-pub(crate) type Shown = Arc<std::sync::OnceLock<Console>>;
+pub(crate) type SharedConsole = Arc<std::sync::OnceLock<Console>>;
 
 /// Builds the routes for the console page and its API. They accept only requests whose host is an IP address,
 /// `localhost` or one of `hosts`.
-pub(crate) fn routes(console: Shown, hosts: Arc<[String]>) -> Router {
+pub(crate) fn routes(console: SharedConsole, hosts: Arc<[String]>) -> Router {
     Router::new()
-        .route("/", get(page::index))
-        .route("/console/{file}", get(page::file))
-        .route("/console/events", get(stream::events))
+        .route("/", get(page::serve_index))
+        .route("/console/{file}", get(page::serve_static_file))
+        .route("/console/events", get(stream::stream_events))
         .route("/console/login", post(login::log_in))
         .route("/console/logout", post(login::log_out))
-        .route("/console/explain", post(actions::explain))
-        .route("/console/plan", post(actions::plan))
-        .route("/console/change", post(actions::change))
+        .route("/console/explain", post(actions::explain_session))
+        .route("/console/plan", post(actions::plan_node_change))
+        .route("/console/change", post(actions::apply_node_change))
         .route("/console/log-filter", post(actions::set_log_filter))
-        .route_layer(axum::middleware::from_fn_with_state(hosts, hosts::check))
+        .route_layer(axum::middleware::from_fn_with_state(hosts, hosts::require_allowed_host))
         .with_state(console)
 }

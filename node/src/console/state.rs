@@ -59,31 +59,31 @@ pub(super) struct StatusView {
     /// The number of partitions that have moved to other nodes, but that this node still stores.
     handed_over_partitions: u32,
     /// The number of sessions that have ended, by cause.
-    ends: EndsView,
+    ends: EndedSessionsView,
     /// The node's revocation lag for each region.
-    revocations_ages: Vec<AgeView>,
+    revocations_ages: Vec<RevocationLagView>,
     duration_bounds_us: Vec<u64>,
     /// The request latency histograms, by method and outcome.
-    calls: Vec<CallsView>,
+    calls: Vec<RequestLatencyView>,
     peers: Vec<PeerView>,
 }
 
 #[derive(Debug, Default, Serialize)]
-struct EndsView {
+struct EndedSessionsView {
     idle: u64,
     absolute: u64,
     revoked: u64,
 }
 
 #[derive(Debug, Serialize)]
-struct AgeView {
+struct RevocationLagView {
     region: String,
     /// The revocation lag for the region in milliseconds, or `None` if it is unknown.
     age_ms: Option<u64>,
 }
 
 #[derive(Debug, Serialize)]
-struct CallsView {
+struct RequestLatencyView {
     method: String,
     succeeded: bool,
     counts: Vec<u64>,
@@ -102,28 +102,32 @@ struct PeerView {
 impl ClusterState {
     pub(super) fn new(
         membership: &Membership,
-        own: ReplicaId,
+        local_id: ReplicaId,
         at_ms: u64,
-        answers: Vec<(&Node, Result<GetStatusResponse, String>)>,
+        statuses: Vec<(&Node, Result<GetStatusResponse, String>)>,
     ) -> Self {
-        let named = |replica: &ReplicaId| Some(membership.nodes.get(replica)?.name.clone());
+        let node_name = |replica: &ReplicaId| Some(membership.nodes.get(replica)?.name.clone());
         let next = membership.layout.next.as_ref();
         Self {
             at_ms,
             cluster_id: membership.cluster_id.clone(),
-            here: named(&own).unwrap_or_default(),
+            here: node_name(&local_id).unwrap_or_default(),
             layout_version: membership.layout.version,
             next_layout_version: next.map_or(0, |next| next.version),
             partition_count: membership.layout.partition_count,
             replicas_per_region: membership.layout.replicas_per_region,
-            unsynced: next.iter().flat_map(|next| next.unsynced.iter().filter_map(named)).collect(),
-            nodes: answers.into_iter().map(|(node, answer)| view(membership, node, answer)).collect(),
+            unsynced: next.iter().flat_map(|next| next.unsynced.iter().filter_map(node_name)).collect(),
+            nodes: statuses.into_iter().map(|(node, status)| node_view(membership, node, status)).collect(),
         }
     }
 }
 
-fn view(membership: &Membership, node: &Node, answer: Result<GetStatusResponse, String>) -> NodeView {
-    let (status, error) = match answer {
+fn node_view(
+    membership: &Membership,
+    node: &Node,
+    status_result: Result<GetStatusResponse, String>,
+) -> NodeView {
+    let (status, error) = match status_result {
         Ok(status) => (Some(status.into()), None),
         Err(error) => (None, Some(error)),
     };
@@ -148,15 +152,15 @@ fn view(membership: &Membership, node: &Node, answer: Result<GetStatusResponse, 
 impl From<GetStatusResponse> for StatusView {
     fn from(status: GetStatusResponse) -> Self {
         let ends = status.ends.unwrap_or_default();
-        let age = |told: sojourn_proto::cluster::v1::RevocationsAge| AgeView {
-            region: told.region,
-            age_ms: told.age_ms,
+        let to_lag_view = |message: sojourn_proto::cluster::v1::RevocationsAge| RevocationLagView {
+            region: message.region,
+            age_ms: message.age_ms,
         };
-        let calls = |told: sojourn_proto::cluster::v1::CallDurations| CallsView {
-            method: told.method,
-            succeeded: told.succeeded,
-            counts: told.counts,
-            sum_us: told.sum_us,
+        let to_latency_view = |message: sojourn_proto::cluster::v1::CallDurations| RequestLatencyView {
+            method: message.method,
+            succeeded: message.succeeded,
+            counts: message.counts,
+            sum_us: message.sum_us,
         };
         let peer = |peer: PeerStatus| PeerView {
             name: peer.name,
@@ -183,10 +187,10 @@ impl From<GetStatusResponse> for StatusView {
             certificate_expires_at_ms: status.certificate_expires_at_ms,
             sync: status.sync.map(|sync| (sync.partitions, sync.synced_partitions)),
             handed_over_partitions: status.handover.map_or(0, |handover| handover.partitions),
-            ends: EndsView { idle: ends.idle, absolute: ends.absolute, revoked: ends.revoked },
-            revocations_ages: status.revocations_ages.into_iter().map(age).collect(),
+            ends: EndedSessionsView { idle: ends.idle, absolute: ends.absolute, revoked: ends.revoked },
+            revocations_ages: status.revocations_ages.into_iter().map(to_lag_view).collect(),
             duration_bounds_us: status.duration_bounds_us,
-            calls: status.calls.into_iter().map(calls).collect(),
+            calls: status.calls.into_iter().map(to_latency_view).collect(),
             peers: status.peers.into_iter().map(peer).collect(),
         }
     }

@@ -10,17 +10,17 @@ use futures::Stream;
 use futures::stream;
 use serde::Serialize;
 use sojourn_base::telemetry::LogEvent;
-use sojourn_base::transport::Slot;
+use sojourn_base::transport::ConnectionSlot;
 
-use super::login::{Refusal, login_required, starting};
-use super::{Console, Shown};
+use super::login::{ConsoleError, login_required_error, node_starting_error};
+use super::{Console, SharedConsole};
 
 /// The interval between events.
-const INTERVAL: Duration = Duration::from_secs(1);
+const EVENT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The JSON payload of one server-sent event.
 #[derive(Serialize)]
-struct Told<'a> {
+struct EventPayload<'a> {
     cluster: &'a super::state::ClusterState,
     /// The log lines since the previous event.
     log: Vec<LogEvent>,
@@ -29,51 +29,59 @@ struct Told<'a> {
     can_log_in: bool,
 }
 
-struct Follow {
-    console: Shown,
+struct EventStreamState {
+    console: SharedConsole,
     /// The sequence number of the last log line that was sent.
-    logged: u64,
-    is_first: bool,
-    slot: Slot,
+    last_log_number: u64,
+    is_first_event: bool,
+    slot: ConnectionSlot,
     /// The request headers, if the viewer was logged in. The stream ends when that login does.
-    login: Option<HeaderMap>,
+    login_headers: Option<HeaderMap>,
 }
 
-pub(super) async fn events(
-    State(console): State<Shown>,
+pub(super) async fn stream_events(
+    State(console): State<SharedConsole>,
     headers: HeaderMap,
-) -> Result<Sse<impl Stream<Item = Result<Event, Infallible>>>, Refusal> {
-    let shown = console.get().ok_or_else(starting)?;
-    let login = shown.logins.has_login(&headers).then_some(headers);
-    let viewers = if login.is_some() { Some(&shown.operators) } else { shown.anonymous_viewers.as_ref() };
-    let slot = viewers.ok_or_else(login_required)?.acquire().await;
-    let follow = Follow { console, logged: 0, is_first: true, slot, login };
-    Ok(Sse::new(stream::unfold(follow, |mut follow| async move {
-        if !std::mem::take(&mut follow.is_first) {
-            tokio::time::sleep(INTERVAL).await;
+) -> Result<Sse<impl Stream<Item = Result<Event, Infallible>>>, ConsoleError> {
+    let started_console = console.get().ok_or_else(node_starting_error)?;
+    let login_headers = started_console.logins.has_login(&headers).then_some(headers);
+    let slots = if login_headers.is_some() {
+        Some(&started_console.operator_slots)
+    } else {
+        started_console.anonymous_slots.as_ref()
+    };
+    let slot = slots.ok_or_else(login_required_error)?.acquire().await;
+    let stream_state =
+        EventStreamState { console, last_log_number: 0, is_first_event: true, slot, login_headers };
+    Ok(Sse::new(stream::unfold(stream_state, |mut stream_state| async move {
+        if !std::mem::take(&mut stream_state.is_first_event) {
+            tokio::time::sleep(EVENT_INTERVAL).await;
         }
-        let console = follow.console.get()?;
-        if follow.slot.evicted.is_cancelled()
-            || follow.login.as_ref().is_some_and(|login| !console.logins.has_login(login))
+        let console = stream_state.console.get()?;
+        if stream_state.slot.evicted.is_cancelled()
+            || stream_state
+                .login_headers
+                .as_ref()
+                .is_some_and(|login_headers| !console.logins.has_login(login_headers))
         {
             return None;
         }
-        let event = console.event(&mut follow.logged).await;
-        Some((Ok(event), follow))
+        let event = console.next_event(&mut stream_state.last_log_number).await;
+        Some((Ok(event), stream_state))
     })))
 }
 
 impl Console {
-    async fn event(&self, logged: &mut u64) -> Event {
-        let log = self.logs.as_ref().map_or_else(Vec::new, |logs| logs.events().after(*logged));
-        *logged = log.last().map_or(*logged, |event| event.number);
-        let told = Told {
-            cluster: &*self.survey.state().await,
+    async fn next_event(&self, last_log_number: &mut u64) -> Event {
+        let log = self.logs.as_ref().map_or_else(Vec::new, |logs| logs.events().after(*last_log_number));
+        *last_log_number = log.last().map_or(*last_log_number, |event| event.number);
+        let payload = EventPayload {
+            cluster: &*self.status_poller.cluster_state().await,
             log,
             log_filter: self.logs.as_ref().map(|logs| logs.filter()),
-            can_log_in: self.logins.are_possible(),
+            can_log_in: self.logins.is_enabled(),
         };
         // Serialization fails only for maps with non-string keys, and the payload has none.
-        Event::default().json_data(told).unwrap_or_default()
+        Event::default().json_data(payload).unwrap_or_default()
     }
 }

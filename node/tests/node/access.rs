@@ -19,7 +19,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 use tonic_types::StatusExt;
 
-use crate::support::nodes::{World, assert_refused, free_address, until};
+use crate::support::nodes::{TestCluster, assert_rejected, free_address, wait_until};
 
 const GRANTS: &str = "
     [[grant]]
@@ -41,9 +41,9 @@ const GRANTS: &str = "
 
 /// A gRPC codec that passes encoded messages through unchanged.
 #[derive(Default)]
-pub(crate) struct Raw;
+pub(crate) struct RawBytesCodec;
 
-impl Codec for Raw {
+impl Codec for RawBytesCodec {
     type Encode = Vec<u8>;
     type Decode = Vec<u8>;
     type Encoder = Self;
@@ -58,7 +58,7 @@ impl Codec for Raw {
     }
 }
 
-impl Encoder for Raw {
+impl Encoder for RawBytesCodec {
     type Item = Vec<u8>;
     type Error = Status;
 
@@ -68,7 +68,7 @@ impl Encoder for Raw {
     }
 }
 
-impl Decoder for Raw {
+impl Decoder for RawBytesCodec {
     type Item = Vec<u8>;
     type Error = Status;
 
@@ -79,33 +79,34 @@ impl Decoder for Raw {
 
 /// Calls the gRPC method at `path` with a request that sets only the namespace. This works for any method,
 /// because the namespace is always the first field of a request that has one.
-pub(crate) async fn call(channel: &Channel, path: &str, namespace: &str) -> Result<(), Status> {
+pub(crate) async fn call_rpc(channel: &Channel, path: &str, namespace: &str) -> Result<(), Status> {
     let mut grpc = Grpc::new(channel.clone());
     grpc.ready().await.unwrap();
     let request = pb::GetRequest { namespace: namespace.to_owned(), ..Default::default() }.encode_to_vec();
     let path = PathAndQuery::try_from(path).unwrap();
-    let mut answers = grpc.server_streaming(Request::new(request), path, Raw).await?.into_inner();
-    answers.message().await.map(drop)
+    let mut responses = grpc.server_streaming(Request::new(request), path, RawBytesCodec).await?.into_inner();
+    responses.message().await.map(drop)
 }
 
-pub(crate) fn reason(status: &Status) -> String {
+pub(crate) fn error_reason(status: &Status) -> String {
     status.get_details_error_info().map(|info| info.reason).unwrap_or_default()
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_read_that_touches_needs_the_app_role() {
-    let world = World::new(&[("eu", "eu-1")]);
-    let grants = world.dir().join("grants.toml");
+    let cluster = TestCluster::new(&[("eu", "eu-1")]);
+    let grants = cluster.dir().join("grants.toml");
     std::fs::write(&grants, GRANTS).unwrap();
-    let _node = world.start(0, &format!("[access]\ngrants_file = '{}'\n", grants.display())).await;
+    let _node = cluster.start(0, &format!("[access]\ngrants_file = '{}'\n", grants.display())).await;
     for (client, touch, is_granted) in
         [("default", false, true), ("default", true, false), ("two", true, true)]
     {
         let options = Some(pb::ReadOptions { touch, ..Default::default() });
         let get = pb::GetRequest { namespace: "redis".into(), session_id: "A".repeat(43), options };
-        let failed = SessionServiceClient::new(world.channel_as(0, client)).get(get).await.unwrap_err();
+        let failed =
+            SessionServiceClient::new(cluster.channel_as_client(0, client)).get(get).await.unwrap_err();
         assert_eq!(
-            reason(&failed),
+            error_reason(&failed),
             if is_granted { "SESSION_NOT_FOUND" } else { "NOT_GRANTED" },
             "{client} {touch}"
         );
@@ -113,29 +114,34 @@ async fn a_read_that_touches_needs_the_app_role() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_tenant_reaches_nothing_of_another_one_by_any_method() {
-    let world = World::new(&[("eu", "eu-1")]);
-    let grants = world.dir().join("grants.toml");
+async fn no_rpc_exposes_another_tenants_data() {
+    let cluster = TestCluster::new(&[("eu", "eu-1")]);
+    let grants = cluster.dir().join("grants.toml");
     std::fs::write(&grants, GRANTS).unwrap();
-    let node = world.start(0, &format!("[access]\ngrants_file = '{}'\n", grants.display())).await;
-    let [one, two, stranger] = ["one", "two", "stranger"].map(|name| world.channel_as(0, name));
+    let node = cluster.start(0, &format!("[access]\ngrants_file = '{}'\n", grants.display())).await;
+    let [one, two, stranger] = ["one", "two", "stranger"].map(|name| cluster.channel_as_client(0, name));
     for (path, role) in METHODS {
-        let refused = call(&stranger, path, "one").await.unwrap_err();
+        let rejection = call_rpc(&stranger, path, "one").await.unwrap_err();
         assert_eq!(
-            (refused.code(), reason(&refused).as_str()),
+            (rejection.code(), error_reason(&rejection).as_str()),
             (Code::PermissionDenied, "NOT_GRANTED"),
             "{path}"
         );
         let Some(role) = role else { continue };
-        let refused = call(&one, path, "two").await.unwrap_err();
-        assert_eq!(reason(&refused), "NOT_GRANTED", "{path}");
-        let own = call(&one, path, "one").await.err().map(|status| reason(&status));
-        assert_eq!(own.as_deref() == Some("NOT_GRANTED"), *role == Role::Operate, "{path}: {own:?}");
+        let rejection = call_rpc(&one, path, "two").await.unwrap_err();
+        assert_eq!(error_reason(&rejection), "NOT_GRANTED", "{path}");
+        let own_namespace_error = call_rpc(&one, path, "one").await.err().map(|status| error_reason(&status));
+        assert_eq!(
+            own_namespace_error.as_deref() == Some("NOT_GRANTED"),
+            *role == Role::Operate,
+            "{path}: {own_namespace_error:?}"
+        );
     }
 
     let create = |namespace: &str| pb::CreateRequest { namespace: namespace.into(), ..Default::default() };
-    let made = SessionServiceClient::new(two.clone()).create(create("two")).await.unwrap().into_inner();
-    let (namespace, session_id) = ("two".to_owned(), made.session_id);
+    let created = SessionServiceClient::new(two.clone()).create(create("two")).await.unwrap().into_inner();
+    let namespace = "two".to_owned();
+    let session_id = created.session_id;
     let get = pb::GetRequest { namespace, session_id, ..Default::default() };
     let calls = [Call::Create(create("two")), Call::Get(get)];
     let calls: Vec<_> = (1..)
@@ -144,13 +150,13 @@ async fn a_tenant_reaches_nothing_of_another_one_by_any_method() {
         .collect();
     for (channel, expected) in [(&one, true), (&two, false)] {
         let stream = futures::stream::iter([pb::PipelineRequest { calls: calls.clone() }]);
-        let mut answers =
+        let mut responses =
             SessionServiceClient::new(channel.clone()).pipeline(stream).await.unwrap().into_inner();
         let mut seen = 0;
-        while let Some(answer) = answers.message().await.unwrap() {
-            for reply in answer.replies {
-                let is_refused = matches!(&reply.reply, Some(pb::pipeline_reply::Reply::Error(it)) if it.reason == "NOT_GRANTED");
-                assert_eq!(is_refused, expected);
+        while let Some(response) = responses.message().await.unwrap() {
+            for reply in response.replies {
+                let is_denied = matches!(&reply.reply, Some(pb::pipeline_reply::Reply::Error(it)) if it.reason == "NOT_GRANTED");
+                assert_eq!(is_denied, expected);
                 seen += 1;
             }
         }
@@ -173,35 +179,39 @@ async fn a_tenant_reaches_nothing_of_another_one_by_any_method() {
 
     // An invalid grants file changes nothing, and a valid one takes effect without a restart.
     std::fs::write(&grants, "[[grant]]").unwrap();
-    assert!(call(&one, METHODS[1].0, "two").await.is_err_and(|status| reason(&status) == "NOT_GRANTED"));
+    assert!(
+        call_rpc(&one, METHODS[1].0, "two").await.is_err_and(|status| error_reason(&status) == "NOT_GRANTED")
+    );
     std::fs::write(&grants, GRANTS.replace("'two', 'redis'", "'two'").replace("['one']", "['one', 'two']"))
         .unwrap();
-    until("the new grants are in force", async || {
-        call(&one, METHODS[1].0, "two").await.is_err_and(|status| reason(&status) != "NOT_GRANTED")
+    wait_until("the new grants are in force", async || {
+        call_rpc(&one, METHODS[1].0, "two").await.is_err_and(|status| error_reason(&status) != "NOT_GRANTED")
     })
     .await;
     node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn redis_users_have_the_grants_of_their_names() {
-    let (world, address) = (World::new(&[("eu", "eu-1")]), free_address());
+async fn redis_users_get_the_grants_for_their_user_name() {
+    let cluster = TestCluster::new(&[("eu", "eu-1")]);
+    let address = free_address();
     let file = |name: &str, text: &str| {
-        std::fs::write(world.dir().join(name), text).unwrap();
-        world.dir().join(name).display().to_string()
+        std::fs::write(cluster.dir().join(name), text).unwrap();
+        cluster.dir().join(name).display().to_string()
     };
-    let log = world.dir().join("audit.jsonl");
-    let (grants, own, common) =
-        (file("grants.toml", GRANTS), file("two", "password of two"), file("all", "common password"));
-    let more = format!(
-        "[access]\ngrants_file = '{grants}'\n[redis]\nlisten = '{address}'\npassword_file = '{common}'\n\
-         users = {{ two = '{own}' }}\n[audit]\nfile = '{}'\n",
+    let log = cluster.dir().join("audit.jsonl");
+    let grants = file("grants.toml", GRANTS);
+    let user_password = file("two", "password of two");
+    let shared_password = file("all", "common password");
+    let extra_config = format!(
+        "[access]\ngrants_file = '{grants}'\n[redis]\nlisten = '{address}'\npassword_file = '{shared_password}'\n\
+         users = {{ two = '{user_password}' }}\n[audit]\nfile = '{}'\n",
         log.display()
     );
-    let node = world.start(0, &more).await;
-    let mut redis = crate::redis::Redis::connect(&address).await;
+    let node = cluster.start(0, &extra_config).await;
+    let mut redis = crate::redis::RedisClient::connect(&address).await;
     redis
-        .assert_all(&[
+        .assert_replies(&[
             ("AUTH two 'common password'", "WRONGPASS invalid username-password pair or user is disabled."),
             ("AUTH whoever 'common password'", "OK"),
             ("GET k", "nil"),
@@ -226,13 +236,13 @@ async fn redis_users_have_the_grants_of_their_names() {
             ("GET k", "nil"),
         ])
         .await;
-    let told = || std::fs::read_to_string(&log).unwrap_or_default();
+    let audit_log = || std::fs::read_to_string(&log).unwrap_or_default();
     for (method, outcome) in
         [("SET", "NOT_GRANTED"), ("Create", "OK"), ("FLUSHALL", "NOT_GRANTED"), ("EndNamespace", "OK")]
     {
         let client = if method == "SET" { "default" } else { "two" };
-        until(&format!("{method} is in the audit log"), async || {
-            told().lines().any(|line| {
+        wait_until(&format!("{method} is in the audit log"), async || {
+            audit_log().lines().any(|line| {
                 let line: serde_json::Value = serde_json::from_str(line).unwrap_or_default();
                 line["client"] == client && line["method"] == method && line["outcome"] == outcome
             })
@@ -243,20 +253,22 @@ async fn redis_users_have_the_grants_of_their_names() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_full_namespace_takes_no_new_session_until_one_ends() {
-    let (world, address) = (World::new(&[("eu", "eu-1")]), free_address());
-    let grants = world.dir().join("grants.toml");
+async fn namespace_at_quota_rejects_creates_until_a_session_is_revoked() {
+    let cluster = TestCluster::new(&[("eu", "eu-1")]);
+    let address = free_address();
+    let grants = cluster.dir().join("grants.toml");
     let quotas = "[[quota]]\nnamespace = 'one'\nsessions_max = 2\n[[quota]]\nnamespace = 'redis'\nsessions_max = 1\n\
                   [[grant]]\nclient = 'default'\nnamespaces = ['redis']\nroles = ['app']\n";
     std::fs::write(&grants, format!("{GRANTS}\n{quotas}")).unwrap();
-    let more = format!("[access]\ngrants_file = '{}'\n[redis]\nlisten = '{address}'\n", grants.display());
-    let node = world.start(0, &more).await;
-    let mut one = SessionServiceClient::new(world.channel_as(0, "one"));
+    let extra_config =
+        format!("[access]\ngrants_file = '{}'\n[redis]\nlisten = '{address}'\n", grants.display());
+    let node = cluster.start(0, &extra_config).await;
+    let mut one = SessionServiceClient::new(cluster.channel_as_client(0, "one"));
     let create = || pb::CreateRequest { namespace: "one".into(), ..Default::default() };
     let first = one.create(create()).await.unwrap().into_inner().session_id;
     one.create(create()).await.unwrap();
-    let refused = one.create(create()).await.unwrap_err();
-    assert_eq!(refused.code(), tonic::Code::FailedPrecondition, "{refused}");
+    let rejection = one.create(create()).await.unwrap_err();
+    assert_eq!(rejection.code(), tonic::Code::FailedPrecondition, "{rejection}");
     let get = pb::GetRequest { namespace: "one".into(), session_id: first.clone(), options: None };
     one.get(get).await.unwrap();
     let revoke = pb::RevokeRequest {
@@ -267,55 +279,56 @@ async fn a_full_namespace_takes_no_new_session_until_one_ends() {
     };
     one.revoke(revoke).await.unwrap();
     one.create(create()).await.unwrap();
-    let mut redis = crate::redis::Redis::connect(&address).await;
+    let mut redis = crate::redis::RedisClient::connect(&address).await;
     let full = "OOM namespace redis has reached its quota on this node: it has 1 sessions, and the limit \
                 is 1 (NAMESPACE_FULL)";
-    redis.assert_all(&[("SET a 1", "OK"), ("SET b 1", full), ("SET a 2", "OK"), ("GET a", "2")]).await;
-    redis.assert_all(&[("DEL a", "1"), ("SET b 1", "OK")]).await;
+    redis.assert_replies(&[("SET a 1", "OK"), ("SET b 1", full), ("SET a 2", "OK"), ("GET a", "2")]).await;
+    redis.assert_replies(&[("DEL a", "1"), ("SET b 1", "OK")]).await;
     node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_client_has_as_many_connections_as_its_limit_and_others_are_not_kept_out() {
-    let world = World::new(&[("eu", "eu-1")]);
-    let grants = world.dir().join("grants.toml");
+async fn connection_limit_applies_per_client() {
+    let cluster = TestCluster::new(&[("eu", "eu-1")]);
+    let grants = cluster.dir().join("grants.toml");
     let limit = "[[limit]]\nclient = 'one'\nconnections_max = 1\n";
     std::fs::write(&grants, format!("{GRANTS}\n{limit}")).unwrap();
-    let node = world.start(0, &format!("[access]\ngrants_file = '{}'\n", grants.display())).await;
+    let node = cluster.start(0, &format!("[access]\ngrants_file = '{}'\n", grants.display())).await;
     let create = async |channel: &Channel, namespace: &str| {
         let request = pb::CreateRequest { namespace: namespace.into(), ..Default::default() };
         SessionServiceClient::new(channel.clone()).create(request).await.is_ok()
     };
-    let first = world.channel_as(0, "one");
+    let first = cluster.channel_as_client(0, "one");
     assert!(create(&first, "one").await);
-    let second = world.channel_as(0, "one");
+    let second = cluster.channel_as_client(0, "one");
     assert!(!create(&second, "one").await, "it has a connection");
-    assert!(create(&world.channel_as(0, "two"), "two").await && create(&first, "one").await);
+    assert!(create(&cluster.channel_as_client(0, "two"), "two").await && create(&first, "one").await);
     drop(first);
-    until("there is room again", async || create(&second, "one").await).await;
+    wait_until("there is room again", async || create(&second, "one").await).await;
     node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_did_what_is_in_the_audit_log_without_ids_and_names() {
-    let world = World::new(&[("eu", "eu-1")]);
-    let (grants, log) = (world.dir().join("grants.toml"), world.dir().join("audit.jsonl"));
+async fn audit_log_records_actions_without_session_ids_or_principals() {
+    let cluster = TestCluster::new(&[("eu", "eu-1")]);
+    let grants = cluster.dir().join("grants.toml");
+    let log = cluster.dir().join("audit.jsonl");
     std::fs::write(&grants, GRANTS).unwrap();
-    let more = format!(
+    let extra_config = format!(
         "[access]\ngrants_file = '{}'\n[audit]\nfile = '{}'\non_failure = 'refuse'\n",
         grants.display(),
         log.display()
     );
-    let node = world.start(0, &more).await;
-    let mut one = SessionServiceClient::new(world.channel_as(0, "one"));
+    let node = cluster.start(0, &extra_config).await;
+    let mut one = SessionServiceClient::new(cluster.channel_as_client(0, "one"));
     let auth = pb::AuthBlock { principal: "ada-lovelace".into(), ..Default::default() };
     let changes = pb::Changes { set_auth: Some(auth), ..Default::default() };
     let create =
         pb::CreateRequest { namespace: "one".into(), changes: Some(changes.clone()), ..Default::default() };
-    let made = one.create(create).await.unwrap().into_inner();
+    let created = one.create(create).await.unwrap().into_inner();
     let rotate = pb::RotateRequest {
         namespace: "one".into(),
-        session_id: made.session_id.clone(),
+        session_id: created.session_id.clone(),
         changes: Some(changes),
         ..Default::default()
     };
@@ -339,19 +352,19 @@ async fn who_did_what_is_in_the_audit_log_without_ids_and_names() {
     one.revoke(revoke("one")).await.unwrap();
     one.revoke(revoke("two")).await.unwrap_err();
     let text = || std::fs::read_to_string(&log).unwrap();
-    until("all is written", async || text().lines().count() >= 4).await;
+    wait_until("all is written", async || text().lines().count() >= 4).await;
     let field = |line: &str, name: &str| {
         let line: serde_json::Value = serde_json::from_str(line).unwrap();
         line.get(name).map(ToString::to_string).unwrap_or_default().replace('"', "")
     };
-    let told: Vec<String> = text()
+    let audit_entries: Vec<String> = text()
         .lines()
         .map(|line| {
             ["client", "method", "namespace", "login", "outcome"].map(|name| field(line, name)).join(" ")
         })
         .collect();
     assert_eq!(
-        told,
+        audit_entries,
         [
             "one Create one true OK",
             "one Rotate one true OK",
@@ -362,7 +375,7 @@ async fn who_did_what_is_in_the_audit_log_without_ids_and_names() {
     let sessions: std::collections::BTreeSet<String> =
         text().lines().take(3).map(|line| field(line, "session")).collect();
     assert!(sessions.len() == 1 && sessions.iter().all(|session| session.len() == 32), "{sessions:?}");
-    for secret in [made.session_id.as_str(), &id, "ada-lovelace", "apple-pie"] {
+    for secret in [created.session_id.as_str(), &id, "ada-lovelace", "apple-pie"] {
         assert!(!text().contains(secret));
     }
     node.stop().await;
@@ -371,27 +384,27 @@ async fn who_did_what_is_in_the_audit_log_without_ids_and_names() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_client_has_as_many_calls_under_way_as_its_limit() {
-    let world = World::new(&[("eu", "eu-1")]);
-    let grants = world.dir().join("grants.toml");
+async fn in_flight_request_limit_applies_per_client() {
+    let cluster = TestCluster::new(&[("eu", "eu-1")]);
+    let grants = cluster.dir().join("grants.toml");
     std::fs::write(&grants, format!("{GRANTS}\n[[limit]]\nclient = '*'\ncalls_under_way_max = 2\n")).unwrap();
-    let node = world.start(0, &format!("[access]\ngrants_file = '{}'\n", grants.display())).await;
-    let client = |name| SessionServiceClient::new(world.channel_as(0, name));
+    let node = cluster.start(0, &format!("[access]\ngrants_file = '{}'\n", grants.display())).await;
+    let client = |name| SessionServiceClient::new(cluster.channel_as_client(0, name));
     let create = async |name: &'static str| {
         client(name).create(pb::CreateRequest { namespace: name.into(), ..Default::default() }).await
     };
-    let made = create("one").await.unwrap().into_inner();
+    let created = create("one").await.unwrap().into_inner();
     // Each read uses its own connection, and waits for a write that never happens.
-    let mut token = CausalToken::decode(&made.causal_token).unwrap();
+    let mut token = CausalToken::decode(&created.causal_token).unwrap();
     token.vector.dots.insert(Origin { replica: ReplicaId(1), incarnation: 0 }, 9);
     let causal_token = CausalToken::encode(token.partition, &token.vector);
     let options = Some(pb::ReadOptions { causal_token, ..Default::default() });
-    let get = pb::GetRequest { namespace: "one".into(), session_id: made.session_id, options };
+    let get = pb::GetRequest { namespace: "one".into(), session_id: created.session_id, options };
     let reads = (0..3).map(|_| Box::pin(async { client("one").get(get.clone()).await }));
     let (first, _, waiting) = futures::future::select_all(reads).await;
-    assert_refused(first, Code::ResourceExhausted, "TOO_MANY_CALLS");
+    assert_rejected(first, Code::ResourceExhausted, "TOO_MANY_CALLS");
     create("two").await.unwrap();
     drop(waiting);
-    until("there is room again", async || create("one").await.is_ok()).await;
+    wait_until("there is room again", async || create("one").await.is_ok()).await;
     node.stop().await;
 }

@@ -4,29 +4,29 @@
 use std::path::PathBuf;
 use std::process::Stdio;
 
-use crate::redis::Redis;
-use crate::support::Authority;
-use crate::support::daemon::{Daemon, Running};
-use crate::support::nodes::{free_address, until};
+use crate::redis::RedisClient;
+use crate::support::TestCa;
+use crate::support::daemon::{ChildGuard, DaemonFixture};
+use crate::support::nodes::{free_address, wait_until};
 
 const PASSWORD: &str = "correct-horse-battery";
 
-fn utf16(text: &str) -> Vec<u8> {
+fn encode_utf16_with_bom(text: &str) -> Vec<u8> {
     format!("\u{feff}{}", text.replace('\n', "\r\n")).encode_utf16().flat_map(u16::to_le_bytes).collect()
 }
 
 /// Configures a node that uses every kind of file. Returns the node, its Redis address and the file paths.
 /// The node's CA is the first certificate in a bundle.
-fn node_with_every_file() -> (Daemon, String, Vec<PathBuf>) {
+fn node_with_every_file() -> (DaemonFixture, String, Vec<PathBuf>) {
     let address = free_address();
-    let daemon = Daemon::new(&format!(
+    let daemon = DaemonFixture::new(&format!(
         "[redis]\nlisten = '{address}'\npassword_file = '@/password'\n[access]\ngrants_file = '@/grants'\n"
     ));
-    let dir = daemon.world.dir();
+    let dir = daemon.cluster.dir();
     let read = |name: &str| std::fs::read_to_string(dir.join(name)).unwrap();
     let config = read("eu-1.toml").replace("[tls]\n", "[tls]\ncrl_file = '@/tls/revoked.pem'\n");
-    daemon.world.authority().revoke(&[]);
-    Authority::new(&dir.join("other"));
+    daemon.cluster.ca().write_crl(&[]);
+    TestCa::new(&dir.join("other"));
     let files = [
         ("eu-1.toml", config.replace("'@", &format!("'{}", dir.display()))),
         ("password", format!("{PASSWORD}\n")),
@@ -40,10 +40,10 @@ fn node_with_every_file() -> (Daemon, String, Vec<PathBuf>) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_serves_whatever_editor_has_saved_its_files() {
+async fn node_accepts_files_with_bom_crlf_utf16_or_joined_lines() {
     let forms: [fn(&str) -> Vec<u8>; 3] = [
         |text| format!("\u{feff}{}", text.replace('\n', "\r\n")).into(),
-        utf16,
+        encode_utf16_with_bom,
         |text| {
             if text.contains("-----BEGIN") { text.replace('\n', " ").into() } else { text.trim_end().into() }
         },
@@ -53,25 +53,25 @@ async fn a_node_serves_whatever_editor_has_saved_its_files() {
         for path in paths {
             std::fs::write(&path, form(&std::fs::read_to_string(&path).unwrap())).unwrap();
         }
-        let checked = daemon.check();
+        let checked = daemon.run_config_check();
         assert!(checked.status.success(), "{checked:?}");
-        let _running = Running(daemon.command().stderr(Stdio::null()).spawn().unwrap());
-        daemon.world.attach(0).await.create().await;
-        Redis::connect(&address)
+        let _running = ChildGuard(daemon.command().stderr(Stdio::null()).spawn().unwrap());
+        daemon.cluster.connect_to_process(0).await.create_session().await;
+        RedisClient::connect(&address)
             .await
-            .assert_all(&[(&format!("AUTH {PASSWORD}"), "OK"), ("SET k v", "OK")])
+            .assert_replies(&[(&format!("AUTH {PASSWORD}"), "OK"), ("SET k v", "OK")])
             .await;
     }
 }
 
 #[test]
-fn an_unusable_file_is_named_with_the_cause_and_without_its_content() {
+fn invalid_file_error_names_file_and_cause_but_not_content() {
     let (daemon, ..) = node_with_every_file();
-    let path = |name: &str| daemon.world.dir().join(name);
+    let path = |name: &str| daemon.cluster.dir().join(name);
     let read = |name: &str| std::fs::read_to_string(path(name)).unwrap();
     let key = read("tls/eu-1.key");
-    daemon.world.authority().issue("another", &[]);
-    let without_bom = |text: &str| utf16(text)[2..].to_vec();
+    daemon.cluster.ca().issue("another", &[]);
+    let without_bom = |text: &str| encode_utf16_with_bom(text)[2..].to_vec();
     let in_config = |from: &str, to: &str| read("eu-1.toml").replace(from, to).into_bytes();
     let key_file = format!("'{}'", path("tls/eu-1.key").display());
     let url = format!("[redis]\nlisten = 'redis://:{PASSWORD}@");
@@ -94,15 +94,15 @@ fn an_unusable_file_is_named_with_the_cause_and_without_its_content() {
     for (name, content, expected) in cases {
         let before = read(name);
         std::fs::write(path(name), content).unwrap();
-        let output = daemon.check();
-        let said = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
-        assert_eq!(output.status.success(), expected[0] == "warning", "{said}");
-        assert!(expected.iter().all(|part| said.contains(part)), "{expected:?}: {said}");
+        let output = daemon.run_config_check();
+        let output_text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        assert_eq!(output.status.success(), expected[0] == "warning", "{output_text}");
+        assert!(expected.iter().all(|part| output_text.contains(part)), "{expected:?}: {output_text}");
         assert!(
             [key_start, &in_decimal[1..40], PASSWORD, "ssword-in-l"]
                 .iter()
-                .all(|secret| !said.contains(secret)),
-            "{said}"
+                .all(|secret| !output_text.contains(secret)),
+            "{output_text}"
         );
         std::fs::write(path(name), before).unwrap();
     }
@@ -110,14 +110,14 @@ fn an_unusable_file_is_named_with_the_cause_and_without_its_content() {
 
 #[cfg(target_os = "linux")]
 #[tokio::test(flavor = "multi_thread")]
-async fn systemd_is_notified_on_an_abstract_socket_and_a_tilde_is_the_home_directory() {
+async fn notifies_systemd_on_abstract_socket_and_expands_tilde_in_paths() {
     use std::os::linux::net::SocketAddrExt;
     use std::os::unix::net::{SocketAddr, UnixDatagram};
 
-    let daemon = Daemon::new("");
-    let home = daemon.world.dir();
-    let config = std::fs::read_to_string(&daemon.config).unwrap();
-    std::fs::write(&daemon.config, config.replace(home.to_str().unwrap(), "~")).unwrap();
+    let daemon = DaemonFixture::new("");
+    let home = daemon.cluster.dir();
+    let config = std::fs::read_to_string(&daemon.config_file).unwrap();
+    std::fs::write(&daemon.config_file, config.replace(home.to_str().unwrap(), "~")).unwrap();
     let name = home.display().to_string();
     let socket = UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(&name).unwrap()).unwrap();
     socket.set_nonblocking(true).unwrap();
@@ -127,10 +127,10 @@ async fn systemd_is_notified_on_an_abstract_socket_and_a_tilde_is_the_home_direc
         .env("WATCHDOG_USEC", "900000")
         .env("HOME", home)
         .current_dir(home);
-    let _running = Running(command.stderr(Stdio::null()).spawn().unwrap());
+    let _running = ChildGuard(command.stderr(Stdio::null()).spawn().unwrap());
     for expected in ["READY=1\n", "WATCHDOG=1\n"] {
         let mut state = [0; 64];
-        until(expected, async || {
+        wait_until(expected, async || {
             socket.recv(&mut state).is_ok_and(|length| &state[..length] == expected.as_bytes())
         })
         .await;

@@ -5,14 +5,18 @@ use sojourn_proto::directory::v1::directory_service_client::DirectoryServiceClie
 use sojourn_proto::session::v1 as pb;
 use tonic::Code;
 
-use crate::support::nodes::{TestNode, World, assert_refused, end_equal, set, settled, text, until};
+use crate::support::nodes::{
+    TestCluster, TestNode, assert_converged_and_stop, assert_rejected, set_attribute_request, text_value,
+    wait_for_stable_cluster, wait_until,
+};
 
 /// Returns the `[keys]` settings for the four steps of an ID key rotation. A cluster stays at the third step
 /// until all older sessions have expired.
-fn steps(world: &World) -> [String; 4] {
-    let file = |name: &str| world.dir().join(name).display().to_string();
-    std::fs::write(world.dir().join("next.key"), "a5".repeat(32)).unwrap();
-    let (old, next) = (file("cluster.key"), file("next.key"));
+fn key_rotation_steps(cluster: &TestCluster) -> [String; 4] {
+    let file = |name: &str| cluster.dir().join(name).display().to_string();
+    std::fs::write(cluster.dir().join("next.key"), "a5".repeat(32)).unwrap();
+    let old = file("cluster.key");
+    let next = file("next.key");
     [
         String::new(),
         format!("other_id_key_files = ['{next}']"),
@@ -21,83 +25,89 @@ fn steps(world: &World) -> [String; 4] {
     ]
 }
 
-async fn rotate(node: &TestNode, id: &str) -> String {
+async fn rotate_session_id(node: &TestNode, id: &str) -> String {
     let rotate = pb::RotateRequest {
         namespace: "shop".into(),
         session_id: id.into(),
         grace_ms: Some(0),
         ..Default::default()
     };
-    node.sessions().rotate(rotate).await.unwrap().into_inner().session_id
+    node.session_client().rotate(rotate).await.unwrap().into_inner().session_id
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_key_of_ids_is_replaced_and_every_session_goes_on() {
-    let world = World::new(&[("eu", "eu-1")]);
-    let [before, known, replaced, after] = steps(&world);
-    let node = world.start(0, &before).await;
-    let (plain, kept, other) =
-        (node.create().await.session_id, node.log_in("ada").await, node.log_in("ada").await);
-    let rotated = rotate(&node, &node.create().await.session_id).await;
+async fn sessions_survive_id_key_rotation() {
+    let cluster = TestCluster::new(&[("eu", "eu-1")]);
+    let [before, known, replaced, after] = key_rotation_steps(&cluster);
+    let node = cluster.start(0, &before).await;
+    let plain = node.create_session().await.session_id;
+    let exempt = node.log_in("ada").await;
+    let other = node.log_in("ada").await;
+    let rotated = rotate_session_id(&node, &node.create_session().await.session_id).await;
     node.stop().await;
 
-    let node = world.start(0, &known).await;
-    let between = node.create().await.session_id;
-    for id in [&plain, &kept, &other, &rotated, &between] {
-        node.get(id).await.unwrap();
+    let node = cluster.start(0, &known).await;
+    let between = node.create_session().await.session_id;
+    for id in [&plain, &exempt, &other, &rotated, &between] {
+        node.get_session(id).await.unwrap();
     }
     node.stop().await;
 
-    let node = world.start(0, &replaced).await;
-    let new = node.create().await.session_id;
+    let node = cluster.start(0, &replaced).await;
+    let new = node.create_session().await.session_id;
     for id in [&rotated, &between, &new] {
-        let changed = node.update(set(id, "step", text("after"))).await.unwrap();
-        assert_eq!(changed.session.unwrap().attributes["step"], text("after"));
+        let changed =
+            node.update_session(set_attribute_request(id, "step", text_value("after"))).await.unwrap();
+        assert_eq!(changed.session.unwrap().attributes["step"], text_value("after"));
     }
-    let again = rotate(&node, &rotated).await;
-    node.get(&again).await.unwrap();
-    assert_refused(node.get(&rotated).await, Code::FailedPrecondition, "SESSION_ROTATED");
+    let again = rotate_session_id(&node, &rotated).await;
+    node.get_session(&again).await.unwrap();
+    assert_rejected(node.get_session(&rotated).await, Code::FailedPrecondition, "SESSION_ROTATED");
     let end = EndAllSessionsRequest {
         namespace: "shop".into(),
         principal: "ada".into(),
-        keep_session_id: kept.clone(),
+        keep_session_id: exempt.clone(),
         ..Default::default()
     };
     DirectoryServiceClient::new(node.channel.clone()).end_all_sessions(end).await.unwrap();
-    node.get(&kept).await.unwrap();
-    assert_refused(node.get(&other).await, Code::FailedPrecondition, "SESSION_REVOKED");
+    node.get_session(&exempt).await.unwrap();
+    assert_rejected(node.get_session(&other).await, Code::FailedPrecondition, "SESSION_REVOKED");
     let revoke = pb::RevokeRequest {
         reason: "logout".into(),
         namespace: "shop".into(),
         session_id: plain.clone(),
         ..Default::default()
     };
-    node.sessions().revoke(revoke).await.unwrap();
-    assert_refused(node.get(&plain).await, Code::FailedPrecondition, "SESSION_REVOKED");
-    assert_refused(node.get(&"x".repeat(43)).await, Code::NotFound, "SESSION_NOT_FOUND");
+    node.session_client().revoke(revoke).await.unwrap();
+    assert_rejected(node.get_session(&plain).await, Code::FailedPrecondition, "SESSION_REVOKED");
+    assert_rejected(node.get_session(&"x".repeat(43)).await, Code::NotFound, "SESSION_NOT_FOUND");
     node.stop().await;
 
-    let node = world.start(0, &after).await;
-    node.get(&new).await.unwrap();
-    assert_refused(node.get(&kept).await, Code::NotFound, "SESSION_NOT_FOUND");
+    let node = cluster.start(0, &after).await;
+    node.get_session(&new).await.unwrap();
+    assert_rejected(node.get_session(&exempt).await, Code::NotFound, "SESSION_NOT_FOUND");
     node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nodes_that_are_a_step_apart_find_each_others_sessions() {
-    let world = World::new(&[("eu", "eu-1"), ("us", "us-1")]);
-    let [before, known, replaced, _] = steps(&world);
+async fn nodes_one_rotation_step_apart_find_each_others_sessions() {
+    let cluster = TestCluster::new(&[("eu", "eu-1"), ("us", "us-1")]);
+    let [before, known, replaced, _] = key_rotation_steps(&cluster);
     for [one, other] in [[&before, &known], [&known, &replaced]] {
-        let nodes = vec![world.start(0, one).await, world.start(1, other).await];
-        settled(&nodes).await;
+        let nodes = vec![cluster.start(0, one).await, cluster.start(1, other).await];
+        wait_for_stable_cluster(&nodes).await;
         for (from, to) in [(0, 1), (1, 0)] {
             // Read immediately, so that the node must look the session up in the other region, whichever key
             // hashed its ID.
-            let id = nodes[from].create().await.session_id;
-            nodes[to].get(&id).await.unwrap();
-            nodes[to].update(set(&id, "region", text("other"))).await.unwrap();
-            until("there", async || !nodes[from].get(&id).await.unwrap().attributes.is_empty()).await;
+            let id = nodes[from].create_session().await.session_id;
+            nodes[to].get_session(&id).await.unwrap();
+            nodes[to]
+                .update_session(set_attribute_request(&id, "region", text_value("other")))
+                .await
+                .unwrap();
+            wait_until("there", async || !nodes[from].get_session(&id).await.unwrap().attributes.is_empty())
+                .await;
         }
-        end_equal(nodes).await;
+        assert_converged_and_stop(nodes).await;
     }
 }

@@ -11,48 +11,48 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use crate::redis::{Redis, listening, two_regions};
-use crate::support::daemon::{Daemon, Running, ask, command};
-use crate::support::nodes::{World, free_address, settled, until};
+use crate::redis::{RedisClient, redis_listen_config, start_two_regions};
+use crate::support::daemon::{ChildGuard, DaemonFixture, http_get, sojournd_command};
+use crate::support::nodes::{TestCluster, free_address, wait_for_stable_cluster, wait_until};
 
-const LOADING: &str = "LOADING Redis is loading the dataset in memory";
-const DEADLINE: Duration = Duration::from_secs(30);
+const LOADING_ERROR: &str = "LOADING Redis is loading the dataset in memory";
+const READ_TIMEOUT: Duration = Duration::from_secs(30);
 
-async fn send(stream: &mut TcpStream, parts: &[&str]) {
+async fn send_resp_command(stream: &mut TcpStream, parts: &[&str]) {
     let bulks: String = parts.iter().map(|part| format!("${}\r\n{part}\r\n", part.len())).collect();
     stream.write_all(format!("*{}\r\n{bulks}", parts.len()).as_bytes()).await.unwrap();
 }
 
-async fn expect(stream: &mut TcpStream, expected: &str) {
+async fn assert_received(stream: &mut TcpStream, expected: &str) {
     let mut received = vec![0; expected.len()];
-    timeout(DEADLINE, stream.read_exact(&mut received)).await.unwrap().unwrap();
+    timeout(READ_TIMEOUT, stream.read_exact(&mut received)).await.unwrap().unwrap();
     assert_eq!(String::from_utf8_lossy(&received), expected);
 }
 
 async fn read_until_closed(stream: &mut TcpStream) -> String {
     let mut received = String::new();
-    timeout(DEADLINE, stream.read_to_string(&mut received)).await.unwrap().unwrap();
+    timeout(READ_TIMEOUT, stream.read_to_string(&mut received)).await.unwrap().unwrap();
     received
 }
 
 #[track_caller]
-fn assert_lines(text: &str, expected: &[&str]) {
+fn assert_contains_lines(text: &str, expected: &[&str]) {
     for line in expected {
         assert!(text.lines().any(|actual| actual == *line), "no {line} in {text}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_ready_node_names_itself_as_the_master_and_a_drained_one_sends_clients_away() {
-    let world = World::new(&[("eu", "eu-1"), ("eu", "eu-2")]);
+async fn ready_node_reports_itself_as_master_and_drained_node_disconnects_clients() {
+    let test_cluster = TestCluster::new(&[("eu", "eu-1"), ("eu", "eu-2")]);
     let addresses = [free_address(), free_address()];
     let settings = "advertise = 'eu-2.example:6379'\nsentinel_master_name = 'sessions'\n";
     let nodes = [
-        world.start(0, &listening(&addresses[0])).await,
-        world.start(1, &(listening(&addresses[1]) + settings)).await,
+        test_cluster.start(0, &redis_listen_config(&addresses[0])).await,
+        test_cluster.start(1, &(redis_listen_config(&addresses[1]) + settings)).await,
     ];
-    settled(&nodes).await;
-    let mut first = Redis::connect(&addresses[0]).await;
+    wait_for_stable_cluster(&nodes).await;
+    let mut first = RedisClient::connect(&addresses[0]).await;
     let commands = [
         ("SENTINEL get-master-addr-by-name mymaster", &*addresses[0].replace(':', " ")),
         ("SENTINEL master other", "ERR No such master with that name"),
@@ -60,20 +60,26 @@ async fn a_ready_node_names_itself_as_the_master_and_a_drained_one_sends_clients
         ("SENTINEL master", "ERR wrong number of arguments for 'sentinel|master' command"),
         ("ROLE", "master 0"),
     ];
-    first.assert_all(&commands).await;
-    let masters = Redis::connect(&addresses[1]).await.ask("SENTINEL masters").await;
+    first.assert_replies(&commands).await;
+    let masters = RedisClient::connect(&addresses[1]).await.run_inline("SENTINEL masters").await;
     assert!(masters.starts_with("name sessions ip eu-2.example port 6379"), "{masters}");
 
     let mut established = TcpStream::connect(&addresses[1]).await.unwrap();
-    send(&mut established, &["SENTINEL", "get-master-addr-by-name", "mymaster"]).await;
-    expect(&mut established, "*-1\r\n").await;
-    let cluster = ClusterServiceClient::new(world.channel_as(0, "operator"));
+    send_resp_command(&mut established, &["SENTINEL", "get-master-addr-by-name", "mymaster"]).await;
+    assert_received(&mut established, "*-1\r\n").await;
+    let cluster = ClusterServiceClient::new(test_cluster.channel_as_client(0, "operator"));
     let drain = NodeChange { node: "eu-2".into(), action: NodeAction::Drain.into(), ..Default::default() };
-    until("draining", || async { cluster.clone().change_nodes(drain.clone()).await.is_ok() }).await;
+    wait_until("draining", || async { cluster.clone().change_nodes(drain.clone()).await.is_ok() }).await;
     assert_eq!(read_until_closed(&mut established).await, "");
-    let mut drained = Redis::connect(&addresses[1]).await;
-    drained.assert_all(&[("PING", LOADING), ("ROLE", LOADING), ("SENTINEL masters", LOADING)]).await;
-    assert_lines(&drained.ask("INFO").await, &["loading:1"]);
+    let mut drained = RedisClient::connect(&addresses[1]).await;
+    drained
+        .assert_replies(&[
+            ("PING", LOADING_ERROR),
+            ("ROLE", LOADING_ERROR),
+            ("SENTINEL masters", LOADING_ERROR),
+        ])
+        .await;
+    assert_contains_lines(&drained.run_inline("INFO").await, &["loading:1"]);
     for node in nodes {
         node.stop().await;
     }
@@ -81,21 +87,21 @@ async fn a_ready_node_names_itself_as_the_master_and_a_drained_one_sends_clients
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_waits_for_its_cluster_reports_loading() {
-    let world = World::new(&[("eu", "eu-1"), ("eu", "eu-2")]);
+    let cluster = TestCluster::new(&[("eu", "eu-1"), ("eu", "eu-2")]);
     let address = free_address();
-    let config = world.dir().join("eu-2.toml");
-    std::fs::write(&config, world.config_text(1, &listening(&address))).unwrap();
-    let _running = Running(command(&config).stderr(Stdio::null()).spawn().unwrap());
-    until("listening", async || TcpStream::connect(&address).await.is_ok()).await;
+    let config = cluster.dir().join("eu-2.toml");
+    std::fs::write(&config, cluster.config_text(1, &redis_listen_config(&address))).unwrap();
+    let _running = ChildGuard(sojournd_command(&config).stderr(Stdio::null()).spawn().unwrap());
+    wait_until("listening", async || TcpStream::connect(&address).await.is_ok()).await;
     let mut early = TcpStream::connect(&address).await.unwrap();
-    send(&mut early, &["SELECT", "1"]).await;
-    expect(&mut early, &format!("-{LOADING}\r\n")).await;
-    assert_lines(&Redis::connect(&address).await.ask("INFO").await, &["loading:1"]);
+    send_resp_command(&mut early, &["SELECT", "1"]).await;
+    assert_received(&mut early, &format!("-{LOADING_ERROR}\r\n")).await;
+    assert_contains_lines(&RedisClient::connect(&address).await.run_inline("INFO").await, &["loading:1"]);
 
-    let seed = world.start(0, "").await;
-    world.attach(1).await;
+    let seed = cluster.start(0, "").await;
+    cluster.connect_to_process(1).await;
     assert_eq!(read_until_closed(&mut early).await, "", "its SELECT had no effect");
-    assert_eq!(Redis::connect(&address).await.ask("PING").await, "PONG");
+    assert_eq!(RedisClient::connect(&address).await.run_inline("PING").await, "PONG");
     seed.stop().await;
 }
 
@@ -103,12 +109,14 @@ async fn a_node_that_waits_for_its_cluster_reports_loading() {
 async fn info_and_metrics_count_keys_commands_and_connections() {
     let address = free_address();
     let operations = free_address();
-    let settings =
-        format!("[api]\nhealth_listen = '{operations}'\n{}connections_max = 1\n", listening(&address));
-    let daemon = Daemon::new(&settings);
-    let _running = Running(daemon.command().stderr(Stdio::null()).spawn().unwrap());
-    daemon.world.attach(0).await;
-    let mut client = Redis::connect(&address).await;
+    let settings = format!(
+        "[api]\nhealth_listen = '{operations}'\n{}connections_max = 1\n",
+        redis_listen_config(&address)
+    );
+    let daemon = DaemonFixture::new(&settings);
+    let _running = ChildGuard(daemon.command().stderr(Stdio::null()).spawn().unwrap());
+    daemon.cluster.connect_to_process(0).await;
+    let mut client = RedisClient::connect(&address).await;
     let commands = [
         ("SET a x", "OK"),
         ("SET b x EX 600", "OK"),
@@ -118,13 +126,14 @@ async fn info_and_metrics_count_keys_commands_and_connections() {
         ("CONFIG GET maxc* databases", "databases 16 maxclients 1"),
         ("COMMAND INFO mset absent rename", "mset -3 write 1 -1 2 nil rename 3 write 1 2 1"),
     ];
-    client.assert_all(&commands).await;
+    client.assert_replies(&commands).await;
     let mut rejected = TcpStream::connect(&address).await.unwrap();
-    send(&mut rejected, &["PING"]).await;
+    send_resp_command(&mut rejected, &["PING"]).await;
     assert_eq!(read_until_closed(&mut rejected).await, "-ERR max number of clients reached\r\n");
 
-    until("counted", async || client.ask("INFO stats").await.contains("rejected_connections:1")).await;
-    let info = client.ask("INFO all").await;
+    wait_until("counted", async || client.run_inline("INFO stats").await.contains("rejected_connections:1"))
+        .await;
+    let info = client.run_inline("INFO all").await;
     let lines = [
         "loading:0",
         "connected_clients:1",
@@ -132,35 +141,37 @@ async fn info_and_metrics_count_keys_commands_and_connections() {
         "db0:keys=2,expires=1,avg_ttl=0",
         "db3:keys=1,expires=0,avg_ttl=0",
     ];
-    assert_lines(&info, &lines);
+    assert_contains_lines(&info, &lines);
     assert!(!info.contains("used_memory:0\r\n"), "{info}");
-    assert!(!client.ask("INFO").await.contains("cmdstat_"));
-    client.assert_all(&[("INFO Cluster", "# Cluster\r\ncluster_enabled:0\r\n"), ("INFO absent", "")]).await;
+    assert!(!client.run_inline("INFO").await.contains("cmdstat_"));
+    client
+        .assert_replies(&[("INFO Cluster", "# Cluster\r\ncluster_enabled:0\r\n"), ("INFO absent", "")])
+        .await;
     let metrics = [
         "sojourn_redis_commands_total{command=\"set\"} 3.0",
         "sojourn_redis_command_errors_total{command=\"incr\"} 1.0",
         "sojourn_redis_connections 1.0",
         "sojourn_redis_rejected_connections_total 1.0",
     ];
-    assert_lines(&ask(&operations, "/metrics").unwrap(), &metrics);
+    assert_contains_lines(&http_get(&operations, "/metrics").unwrap(), &metrics);
 
     drop(client);
     let is_closed = |page: String| page.contains("sojourn_redis_connections 0");
-    until("closed", async || ask(&operations, "/metrics").is_some_and(is_closed)).await;
-    assert_eq!(Redis::connect(&address).await.ask("PING").await, "PONG");
+    wait_until("closed", async || http_get(&operations, "/metrics").is_some_and(is_closed)).await;
+    assert_eq!(RedisClient::connect(&address).await.run_inline("PING").await, "PONG");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn info_estimates_the_keys_of_a_large_database() {
-    let world = World::new(&[("eu", "eu-1")]);
+    let cluster = TestCluster::new(&[("eu", "eu-1")]);
     let address = free_address();
-    let node = world.start(0, &listening(&address)).await;
-    let mut client = Redis::connect(&address).await;
+    let node = cluster.start(0, &redis_listen_config(&address)).await;
+    let mut client = RedisClient::connect(&address).await;
     for batch in 0..30 {
         let commands: Vec<_> = (0..500).map(|key| format!("SET {batch}:{key} x")).collect();
-        client.ask_together(&commands).await;
+        client.run_pipelined(&commands).await;
     }
-    let info = client.ask("INFO keyspace").await;
+    let info = client.run_inline("INFO keyspace").await;
     let keys: u32 = info.split(['=', ',']).nth(1).unwrap().parse().unwrap();
     assert!((14_000..16_000).contains(&keys), "{info}");
     node.stop().await;
@@ -168,28 +179,28 @@ async fn info_estimates_the_keys_of_a_large_database() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn large_messages_reach_other_nodes_or_are_rejected() {
-    let (_world, addresses, nodes) = two_regions().await;
+    let (_cluster, addresses, nodes) = start_two_regions().await;
     let mut subscriber = TcpStream::connect(&addresses[1]).await.unwrap();
-    send(&mut subscriber, &["SUBSCRIBE", "c"]).await;
-    expect(&mut subscriber, "*3\r\n$9\r\nsubscribe\r\n$1\r\nc\r\n:1\r\n").await;
+    send_resp_command(&mut subscriber, &["SUBSCRIBE", "c"]).await;
+    assert_received(&mut subscriber, "*3\r\n$9\r\nsubscribe\r\n$1\r\nc\r\n:1\r\n").await;
     let mut publisher = TcpStream::connect(&addresses[0]).await.unwrap();
     // The subscription reaches the other node asynchronously.
-    until("subscribed", async || {
-        send(&mut publisher, &["PUBLISH", "c", "probe"]).await;
-        expect(&mut publisher, ":0\r\n").await;
+    wait_until("subscribed", async || {
+        send_resp_command(&mut publisher, &["PUBLISH", "c", "probe"]).await;
+        assert_received(&mut publisher, ":0\r\n").await;
         timeout(Duration::from_millis(100), subscriber.peek(&mut [0])).await.is_ok()
     })
     .await;
-    send(&mut publisher, &["PUBLISH", "c", &"x".repeat(5 << 20)]).await;
+    send_resp_command(&mut publisher, &["PUBLISH", "c", &"x".repeat(5 << 20)]).await;
     let error = "-ERR a message and its channel name may have at most 4000000 bytes together, \
                  and the name at most 65536\r\n";
-    expect(&mut publisher, error).await;
+    assert_received(&mut publisher, error).await;
 
     let largest = "#".repeat(3_999_999);
-    send(&mut publisher, &["PUBLISH", "c", &largest]).await;
+    send_resp_command(&mut publisher, &["PUBLISH", "c", &largest]).await;
     let mut received = Vec::new();
     while !received.ends_with(b"#\r\n") {
-        assert_ne!(timeout(DEADLINE, subscriber.read_buf(&mut received)).await.unwrap().unwrap(), 0);
+        assert_ne!(timeout(READ_TIMEOUT, subscriber.read_buf(&mut received)).await.unwrap().unwrap(), 0);
     }
     assert!(received.ends_with(format!("{largest}\r\n").as_bytes()));
     for node in nodes {
@@ -210,5 +221,6 @@ async fn accepted_connections_have_a_keepalive_timer() {
         let fields: Vec<_> = socket.split_whitespace().collect();
         fields[1] == local && fields[2] == peer && fields[5].starts_with(KEEPALIVE_TIMER)
     };
-    until("a timer", async || std::fs::read_to_string("/proc/net/tcp").unwrap().lines().any(has_timer)).await;
+    wait_until("a timer", async || std::fs::read_to_string("/proc/net/tcp").unwrap().lines().any(has_timer))
+        .await;
 }

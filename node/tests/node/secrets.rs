@@ -5,40 +5,46 @@ use std::path::Path;
 
 use sojourn_proto::session::v1 as pb;
 
-use crate::redis::Redis;
-use crate::support::daemon::{Daemon, Running, ask};
-use crate::support::nodes::{free_address, until};
+use crate::redis::RedisClient;
+use crate::support::daemon::{ChildGuard, DaemonFixture, http_get};
+use crate::support::nodes::{free_address, wait_until};
 
 /// Returns the concatenated contents of all files under `dir`.
-fn all_bytes(dir: &Path) -> Vec<u8> {
-    let mut all = Vec::new();
+fn read_all_files(dir: &Path) -> Vec<u8> {
+    let mut contents = Vec::new();
     for entry in std::fs::read_dir(dir).unwrap() {
         let path = entry.unwrap().path();
-        all.extend(if path.is_dir() { all_bytes(&path) } else { std::fs::read(&path).unwrap_or_default() });
+        contents.extend(if path.is_dir() {
+            read_all_files(&path)
+        } else {
+            std::fs::read(&path).unwrap_or_default()
+        });
     }
-    all
+    contents
 }
 
-fn holds(text: &[u8], secret: &str) -> bool {
+fn contains_text(text: &[u8], secret: &str) -> bool {
     text.windows(secret.len()).any(|window| window == secret.as_bytes())
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn no_secret_reaches_a_log_a_disk_or_a_figure() {
+async fn no_secret_appears_in_logs_on_disk_or_in_metrics() {
     const KEY: &str = "sess:cookie-of-a-browser-7h2k";
-    let (health, redis) = (free_address(), free_address());
+    let health = free_address();
+    let redis = free_address();
     let logs = tempfile::tempdir().unwrap();
-    let (log, audit) = (logs.path().join("log"), logs.path().join("audit"));
-    let daemon = Daemon::new(&format!(
+    let log = logs.path().join("log");
+    let audit = logs.path().join("audit");
+    let daemon = DaemonFixture::new(&format!(
         "[api]\nhealth_listen = '{health}'\n[redis]\nlisten = '{redis}'\n[telemetry]\nlog_filter = 'trace'\n\
          [audit]\nfile = '{}'\n",
         audit.display()
     ));
     let mut process = daemon.command();
     process.stderr(File::create(&log).unwrap()).stdout(File::create(logs.path().join("out")).unwrap());
-    let running = Running(process.spawn().unwrap());
-    let node = daemon.world.attach(0).await;
-    let mut sessions = node.sessions();
+    let running = ChildGuard(process.spawn().unwrap());
+    let node = daemon.cluster.connect_to_process(0).await;
+    let mut sessions = node.session_client();
 
     let auth = pb::AuthBlock {
         principal: "ada-lovelace-principal".into(),
@@ -56,39 +62,44 @@ async fn no_secret_reaches_a_log_a_disk_or_a_figure() {
     let namespace = String::from("shop");
     let create =
         pb::CreateRequest { namespace: namespace.clone(), changes: Some(changes), ..Default::default() };
-    let made = sessions.create(create).await.unwrap().into_inner().session_id;
+    let created = sessions.create(create).await.unwrap().into_inner().session_id;
     let rotate =
-        pb::RotateRequest { namespace: namespace.clone(), session_id: made.clone(), ..Default::default() };
+        pb::RotateRequest { namespace: namespace.clone(), session_id: created.clone(), ..Default::default() };
     let rotated = sessions.rotate(rotate).await.unwrap().into_inner().session_id;
-    let wrong = format!("{}guessed-id", &made[..30]);
-    for id in [&rotated, &made, &wrong] {
+    let wrong = format!("{}guessed-id", &created[..30]);
+    for id in [&rotated, &created, &wrong] {
         let get =
             pb::GetRequest { namespace: namespace.clone(), session_id: id.clone(), ..Default::default() };
         let _ = sessions.get(get).await;
     }
-    let mut client = Redis::connect(&redis).await;
+    let mut client = RedisClient::connect(&redis).await;
     let set = format!("SET {KEY} '{{\"passport\":{{\"user\":\"babbage-principal\"}}}}' EX 600");
     client
-        .assert_all(&[
+        .assert_replies(&[
             (&set, "OK"),
             (&format!("GET {KEY} wrong"), "ERR wrong number of arguments for 'get' command"),
         ])
         .await;
 
-    until("all is on the disk", async || {
-        ask(&health, "/metrics").is_some_and(|told| told.contains("sojourn_live_sessions 2"))
+    wait_until("all is on the disk", async || {
+        http_get(&health, "/metrics").is_some_and(|output| output.contains("sojourn_live_sessions 2"))
     })
     .await;
-    let figures = ask(&health, "/metrics").unwrap();
+    let metrics = http_get(&health, "/metrics").unwrap();
     // Stop the node gracefully, so that it flushes everything to disk.
     std::process::Command::new("kill").arg(running.0.id().to_string()).status().unwrap();
-    until("stopped", async || std::net::TcpStream::connect(daemon.world.address(0)).is_err()).await;
+    wait_until("stopped", async || std::net::TcpStream::connect(daemon.cluster.listen_address(0)).is_err())
+        .await;
     drop(running);
-    let data = all_bytes(&daemon.world.dir().join("eu-1"));
-    let told = all_bytes(logs.path());
-    assert!(holds(&told, "TRACE") && holds(&told, "\"method\":\"Rotate\"") && data.len() > 1_000);
+    let data = read_all_files(&daemon.cluster.dir().join("eu-1"));
+    let output = read_all_files(logs.path());
+    assert!(
+        contains_text(&output, "TRACE")
+            && contains_text(&output, "\"method\":\"Rotate\"")
+            && data.len() > 1_000
+    );
     let secrets = [
-        made.as_str(),
+        created.as_str(),
         &rotated[rotated.len() - 22..],
         &wrong,
         KEY,
@@ -100,10 +111,10 @@ async fn no_secret_reaches_a_log_a_disk_or_a_figure() {
         "value-in-the-cart",
     ];
     for secret in secrets {
-        for (place, text) in
-            [("a log", &told), ("the disk", &data), ("the figures", &figures.clone().into_bytes())]
+        for (location, text) in
+            [("a log", &output), ("the disk", &data), ("the figures", &metrics.clone().into_bytes())]
         {
-            assert!(!holds(text, secret), "{place} has {secret}");
+            assert!(!contains_text(text, secret), "{location} has {secret}");
         }
     }
 }

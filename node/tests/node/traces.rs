@@ -16,28 +16,28 @@ use sojourn_proto::session::v1 as pb;
 use tonic::transport::{Identity, Server, ServerTlsConfig};
 use tonic::{Request, Response, Status};
 
-use crate::support::Authority;
-use crate::support::daemon::{Daemon, Running, command};
-use crate::support::nodes::{World, free_address, settled, until};
+use crate::support::TestCa;
+use crate::support::daemon::{ChildGuard, DaemonFixture, sojournd_command};
+use crate::support::nodes::{TestCluster, free_address, wait_for_stable_cluster, wait_until};
 
-const TRACE: &str = "4bf92f3577b34da6a3ce929d0e0e4736";
-const CALLER: &str = "00f067aa0ba902b7";
+const TRACE_ID: &str = "4bf92f3577b34da6a3ce929d0e0e4736";
+const CLIENT_SPAN_ID: &str = "00f067aa0ba902b7";
 
 /// A span received by the test collector, with the name of the node that exported it.
 #[derive(Clone, Debug)]
-struct Told {
+struct CollectedSpan {
     node: String,
     name: String,
-    trace: String,
-    id: Vec<u8>,
-    parent: Vec<u8>,
+    trace_id: String,
+    span_id: Vec<u8>,
+    parent_span_id: Vec<u8>,
 }
 
 #[derive(Clone, Default)]
-struct Collector(Arc<Mutex<Vec<Told>>>);
+struct FakeCollector(Arc<Mutex<Vec<CollectedSpan>>>);
 
 #[tonic::async_trait]
-impl TraceService for Collector {
+impl TraceService for FakeCollector {
     async fn export(
         &self,
         request: Request<ExportTraceServiceRequest>,
@@ -48,38 +48,41 @@ impl TraceService for Collector {
             let Some(Value::StringValue(node)) = node.value.clone().unwrap().value else {
                 panic!("{node:?}")
             };
-            let told = spans.scope_spans.into_iter().flat_map(|spans| spans.spans).map(|span| Told {
-                node: node.clone(),
-                name: span.name,
-                trace: span.trace_id.iter().map(|byte| format!("{byte:02x}")).collect(),
-                id: span.span_id,
-                parent: span.parent_span_id,
-            });
-            self.0.lock().extend(told);
+            let collected =
+                spans.scope_spans.into_iter().flat_map(|spans| spans.spans).map(|span| CollectedSpan {
+                    node: node.clone(),
+                    name: span.name,
+                    trace_id: span.trace_id.iter().map(|byte| format!("{byte:02x}")).collect(),
+                    span_id: span.span_id,
+                    parent_span_id: span.parent_span_id,
+                });
+            self.0.lock().extend(collected);
         }
         Ok(Response::new(Default::default()))
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn one_trace_leads_from_a_call_over_the_node_that_answers_it_to_another_region() {
-    let (address, collector) = (free_address(), Collector::default());
+async fn one_trace_covers_request_forwarding_and_cross_region_replication() {
+    let address = free_address();
+    let collector = FakeCollector::default();
     let service = TraceServiceServer::new(collector.clone());
     tokio::spawn(Server::builder().add_service(service).serve(address.parse().unwrap()));
     // With one replica per region, one of the two nodes in `eu` must forward the request to the other.
-    let world = World::new(&[("eu", "eu-1"), ("eu", "eu-2"), ("us", "us-1")]);
-    let more = format!(
+    let cluster = TestCluster::new(&[("eu", "eu-1"), ("eu", "eu-2"), ("us", "us-1")]);
+    let extra_config = format!(
         "[membership]\nreplicas_per_region = 1\n[telemetry]\ntrace_endpoint = 'http://{address}'\ntrace_ratio = 0.0\n"
     );
-    let (mut running, mut nodes) = (Vec::new(), Vec::new());
+    let mut running = Vec::new();
+    let mut nodes = Vec::new();
     for index in 0..3 {
-        let config = world.dir().join(format!("{index}.toml"));
-        std::fs::write(&config, world.config_text(index, &more)).unwrap();
-        running.push(Running(command(&config).stderr(Stdio::null()).spawn().unwrap()));
-        nodes.push(world.attach(index).await);
+        let config = cluster.dir().join(format!("{index}.toml"));
+        std::fs::write(&config, cluster.config_text(index, &extra_config)).unwrap();
+        running.push(ChildGuard(sojournd_command(&config).stderr(Stdio::null()).spawn().unwrap()));
+        nodes.push(cluster.connect_to_process(index).await);
     }
-    settled(&nodes).await;
-    let id = nodes[0].create().await.session_id;
+    wait_for_stable_cluster(&nodes).await;
+    let id = nodes[0].create_session().await.session_id;
     let update = |node: usize, traceparent: &str| {
         let changes = pb::Changes { add_counters: [("clicks".to_owned(), 1)].into(), ..Default::default() };
         let mut request = Request::new(pb::UpdateRequest {
@@ -89,36 +92,37 @@ async fn one_trace_leads_from_a_call_over_the_node_that_answers_it_to_another_re
             ..Default::default()
         });
         request.metadata_mut().insert("traceparent", traceparent.parse().unwrap());
-        let mut sessions = nodes[node].sessions();
+        let mut sessions = nodes[node].session_client();
         async move { sessions.update(request).await.unwrap() }
     };
     // A malformed `traceparent` header does not affect the request.
     update(0, "00-zz-1").await;
     for node in [0, 1] {
-        update(node, &format!("00-{TRACE}-{CALLER}-01")).await;
+        update(node, &format!("00-{TRACE_ID}-{CLIENT_SPAN_ID}-01")).await;
     }
-    let of_trace = || {
-        let told = collector.0.lock();
-        told.iter().filter(|span| span.trace == TRACE).cloned().collect::<Vec<_>>()
+    let spans_in_trace = || {
+        let collected = collector.0.lock();
+        collected.iter().filter(|span| span.trace_id == TRACE_ID).cloned().collect::<Vec<_>>()
     };
     let applied = || async {
-        of_trace().iter().filter(|span| span.name == "apply" && span.node == "us-1").count() == 2
+        spans_in_trace().iter().filter(|span| span.name == "apply" && span.node == "us-1").count() == 2
     };
-    until("applied in the other region", applied).await;
-    until("told by both nodes", || async { of_trace().iter().any(|span| span.name == "forward") }).await;
-    let spans = of_trace();
+    wait_until("applied in the other region", applied).await;
+    wait_until("told by both nodes", || async { spans_in_trace().iter().any(|span| span.name == "forward") })
+        .await;
+    let spans = spans_in_trace();
     // Follow each `apply` span's parents up to the client's span.
     for span in spans.iter().filter(|span| span.name == "apply") {
-        let mut at = span;
-        while let Some(parent) = spans.iter().find(|other| other.id == at.parent) {
-            at = parent;
+        let mut ancestor = span;
+        while let Some(parent) = spans.iter().find(|other| other.span_id == ancestor.parent_span_id) {
+            ancestor = parent;
         }
-        let root: String = at.parent.iter().map(|byte| format!("{byte:02x}")).collect();
-        assert_eq!(root, CALLER, "{spans:#?}");
-        assert_eq!(at.name, "update", "{spans:#?}");
+        let root: String = ancestor.parent_span_id.iter().map(|byte| format!("{byte:02x}")).collect();
+        assert_eq!(root, CLIENT_SPAN_ID, "{spans:#?}");
+        assert_eq!(ancestor.name, "update", "{spans:#?}");
     }
     let forwarded = spans.iter().find(|span| span.name == "forward").unwrap();
-    let answered = spans.iter().find(|span| span.parent == forwarded.id).unwrap();
+    let answered = spans.iter().find(|span| span.parent_span_id == forwarded.span_id).unwrap();
     assert!(answered.name == "update" && answered.node != forwarded.node, "{spans:#?}");
     assert!(
         collector.0.lock().iter().all(|span| span.name != "create"),
@@ -129,19 +133,19 @@ async fn one_trace_leads_from_a_call_over_the_node_that_answers_it_to_another_re
 #[tokio::test(flavor = "multi_thread")]
 async fn traces_reach_an_https_collector_through_the_system_roots_or_a_ca_file() {
     let dir = tempfile::tempdir().unwrap();
-    let files = Authority::new(dir.path()).issue("collector", &[]);
+    let files = TestCa::new(dir.path()).issue("collector", &[]);
     let identity =
         Identity::from_pem(std::fs::read(&files.cert_file).unwrap(), std::fs::read(&files.key_file).unwrap());
     for uses_system_roots in [true, false] {
         let address = free_address();
-        let collector = Collector::default();
+        let collector = FakeCollector::default();
         let mut server =
             Server::builder().tls_config(ServerTlsConfig::new().identity(identity.clone())).unwrap();
         tokio::spawn(
             server.add_service(TraceServiceServer::new(collector.clone())).serve(address.parse().unwrap()),
         );
         let ca_file = if uses_system_roots { std::path::Path::new("") } else { &files.ca_file };
-        let daemon = Daemon::new(&format!(
+        let daemon = DaemonFixture::new(&format!(
             "[telemetry]\ntrace_endpoint = 'https://{address}'\ntrace_ratio = 1.0\ntrace_ca_file = '{}'\n",
             ca_file.display()
         ));
@@ -149,10 +153,10 @@ async fn traces_reach_an_https_collector_through_the_system_roots_or_a_ca_file()
         command
             .env("OTEL_BSP_SCHEDULE_DELAY", "50")
             .envs(uses_system_roots.then_some(("SSL_CERT_FILE", &files.ca_file)));
-        let _running = Running(command.stderr(Stdio::null()).spawn().unwrap());
-        let node = daemon.world.attach(0).await;
-        until("a span has arrived", async || {
-            node.create().await;
+        let _running = ChildGuard(command.stderr(Stdio::null()).spawn().unwrap());
+        let node = daemon.cluster.connect_to_process(0).await;
+        wait_until("a span has arrived", async || {
+            node.create_session().await;
             !collector.0.lock().is_empty()
         })
         .await;

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::support::Authority;
+use crate::support::TestCa;
 use futures::future::join_all;
 use sojourn_node::env::Environment;
 use sojourn_node::security::{NodeTls, PeerIdentity, TlsError, TlsFiles};
 use sojourn_node::transport::{
-    PeerChannels, PeerExpectation, PeerRoutes, TlsChannels, TransportLimits, serve, while_starting,
+    PeerChannels, PeerExpectation, PeerRoutes, TlsChannels, TransportLimits, serve, startup_routes,
 };
 use sojourn_proto::membership::v1::RaftRequest;
 use sojourn_proto::membership::v1::membership_service_client::MembershipServiceClient;
@@ -19,80 +19,80 @@ use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_client::HealthClient;
 use tonic_types::StatusExt;
 
-const NODE: &str = "sojourn://dev/node/eu/eu-1";
+const SERVER_URI: &str = "sojourn://dev/node/eu/eu-1";
 
-struct World {
+struct TestServer {
     _dir: tempfile::TempDir,
-    authority: Authority,
+    authority: TestCa,
     env: Environment,
     address: String,
 }
 
-fn node(name: &str) -> PeerIdentity {
+fn node_identity(name: &str) -> PeerIdentity {
     PeerIdentity::Node { name: name.into(), region: "eu".into() }
 }
 
-fn client() -> PeerIdentity {
+fn client_identity() -> PeerIdentity {
     PeerIdentity::Client { name: "shop".into() }
 }
 
-impl World {
+impl TestServer {
     /// Starts a server that has the identity of node `eu-1` and serves only the health service.
     async fn new(limits: TransportLimits) -> Self {
-        Self::serving(Routes::new(tonic_health::server::health_reporter().1), limits).await
+        Self::start_with_routes(Routes::new(tonic_health::server::health_reporter().1), limits).await
     }
 
-    async fn serving(routes: Routes, limits: TransportLimits) -> Self {
+    async fn start_with_routes(routes: Routes, limits: TransportLimits) -> Self {
         let dir = tempfile::tempdir().unwrap();
-        let authority = Authority::new(dir.path());
+        let authority = TestCa::new(dir.path());
         let env = Environment::real();
-        let files = authority.issue("server", &[NODE]);
-        let tls = NodeTls::load(&files, "dev", &node("eu-1"), env.clock.clone()).unwrap();
+        let files = authority.issue("server", &[SERVER_URI]);
+        let tls = NodeTls::load(&files, "dev", &node_identity("eu-1"), env.clock.clone()).unwrap();
         let listener = env.network.listen("127.0.0.1:0").await.unwrap();
         let address = listener.local_address().unwrap();
-        let serving = env.clone();
+        let server_env = env.clone();
         env.spawn.spawn(
             "test.serve",
             Box::pin(async move {
-                serve(listener, tls, routes, &limits, &serving, std::future::pending()).await.unwrap();
+                serve(listener, tls, routes, &limits, &server_env, std::future::pending()).await.unwrap();
             }),
         );
         Self { _dir: dir, authority, env, address }
     }
 
-    fn channels(&self, files: &TlsFiles, cluster: &str, own: &PeerIdentity) -> TlsChannels {
-        let tls = NodeTls::load(files, cluster, own, self.env.clock.clone()).unwrap();
+    fn client_channels(&self, files: &TlsFiles, cluster: &str, identity: &PeerIdentity) -> TlsChannels {
+        let tls = NodeTls::load(files, cluster, identity, self.env.clock.clone()).unwrap();
         TlsChannels::new(self.env.clone(), tls, TransportLimits::default(), PeerRoutes::new())
     }
 
-    async fn check(&self, channels: &TlsChannels, expect: PeerExpectation) -> Result<(), Status> {
+    async fn check_health(&self, channels: &TlsChannels, expect: PeerExpectation) -> Result<(), Status> {
         let channel = channels.channel(&self.address, expect);
         let call = HealthClient::new(channel).check(HealthCheckRequest::default()).await;
         call.map(drop)
     }
 }
 
-fn eu(name: &str) -> PeerExpectation {
+fn expect_eu_node(name: &str) -> PeerExpectation {
     PeerExpectation::Node { name: name.into(), region: "eu".into() }
 }
 
 #[tokio::test]
 async fn nodes_and_clients_of_the_cluster_are_served() {
-    let world = World::new(TransportLimits::default()).await;
-    let files = world.authority.issue("client", &["sojourn://dev/client/shop"]);
-    let channels = world.channels(&files, "dev", &client());
-    world.check(&channels, PeerExpectation::AnyNode).await.unwrap();
-    world.check(&channels, eu("eu-1")).await.unwrap();
+    let server = TestServer::new(TransportLimits::default()).await;
+    let files = server.authority.issue("client", &["sojourn://dev/client/shop"]);
+    let channels = server.client_channels(&files, "dev", &client_identity());
+    server.check_health(&channels, PeerExpectation::AnyNode).await.unwrap();
+    server.check_health(&channels, expect_eu_node("eu-1")).await.unwrap();
 }
 
 #[tokio::test]
-async fn a_call_that_was_dropped_while_it_connected_does_not_fail_the_next_one() {
-    let world = World::new(TransportLimits::default()).await;
-    let files = world.authority.issue("eu-2", &["sojourn://dev/node/eu/eu-2"]);
+async fn request_canceled_while_connecting_does_not_fail_the_next_request() {
+    let server = TestServer::new(TransportLimits::default()).await;
+    let files = server.authority.issue("eu-2", &["sojourn://dev/node/eu/eu-2"]);
     let relay = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let channels = world.channels(&files, "dev", &node("eu-2"));
+    let channels = server.client_channels(&files, "dev", &node_identity("eu-2"));
     let mut health =
-        HealthClient::new(channels.channel(&relay.local_addr().unwrap().to_string(), eu("eu-1")));
+        HealthClient::new(channels.channel(&relay.local_addr().unwrap().to_string(), expect_eu_node("eu-1")));
     tokio::select! {
         _ = health.check(HealthCheckRequest::default()) => panic!("nobody has answered"),
         accepted = relay.accept() => drop(accepted),
@@ -100,33 +100,33 @@ async fn a_call_that_was_dropped_while_it_connected_does_not_fail_the_next_one()
     tokio::time::pause();
     tokio::time::advance(Duration::from_secs(60)).await;
     tokio::time::resume();
-    let pass_on = async {
+    let forward = async {
         let (mut caller, _) = relay.accept().await?;
-        tokio::io::copy_bidirectional(&mut caller, &mut TcpStream::connect(&world.address).await?).await
+        tokio::io::copy_bidirectional(&mut caller, &mut TcpStream::connect(&server.address).await?).await
     };
     tokio::select! {
-        answer = health.check(HealthCheckRequest::default()) => assert!(answer.is_ok(), "{answer:?}"),
-        ended = pass_on => panic!("{ended:?}"),
+        response = health.check(HealthCheckRequest::default()) => assert!(response.is_ok(), "{response:?}"),
+        ended = forward => panic!("{ended:?}"),
     }
 }
 
 #[tokio::test]
-async fn a_node_with_another_name_is_not_talked_to() {
-    let world = World::new(TransportLimits::default()).await;
-    let files = world.authority.issue("eu-2", &["sojourn://dev/node/eu/eu-2"]);
-    let channels = world.channels(&files, "dev", &node("eu-2"));
-    let error = world.check(&channels, eu("eu-3")).await.unwrap_err();
+async fn dialer_rejects_a_node_with_an_unexpected_name() {
+    let server = TestServer::new(TransportLimits::default()).await;
+    let files = server.authority.issue("eu-2", &["sojourn://dev/node/eu/eu-2"]);
+    let channels = server.client_channels(&files, "dev", &node_identity("eu-2"));
+    let error = server.check_health(&channels, expect_eu_node("eu-3")).await.unwrap_err();
     assert_eq!(error.code(), Code::Unavailable);
-    let text = causes(&error).join(": ");
+    let text = error_chain(&error).join(": ");
     assert!(text.contains("expected node eu-3 in region eu"), "{text}");
 }
 
 #[tokio::test]
-async fn a_certificate_of_another_cluster_is_told_so() {
-    let world = World::new(TransportLimits::default()).await;
-    let files = world.authority.issue("foreign", &["sojourn://prod/client/shop"]);
+async fn certificate_for_another_cluster_is_rejected_with_the_reason() {
+    let server = TestServer::new(TransportLimits::default()).await;
+    let files = server.authority.issue("foreign", &["sojourn://prod/client/shop"]);
     // Only a client that does not check the server's cluster gets far enough to see the server's rejection.
-    let error = Plain::new(&world, &files).check().await.unwrap_err();
+    let error = RawTlsClient::new(&server, &files).check_health().await.unwrap_err();
     assert_eq!(error.code(), Code::Unauthenticated);
     assert!(
         error.message().contains("for cluster \"prod\", but this is cluster \"dev\""),
@@ -138,48 +138,48 @@ async fn a_certificate_of_another_cluster_is_told_so() {
 }
 
 #[tokio::test]
-async fn a_certificate_without_an_identity_is_refused() {
-    let world = World::new(TransportLimits::default()).await;
+async fn rejects_certificate_without_exactly_one_identity() {
+    let server = TestServer::new(TransportLimits::default()).await;
     for (file, uris) in
         [("none", &[][..]), ("two", &["sojourn://dev/client/a", "sojourn://dev/client/b"][..])]
     {
-        let files = world.authority.issue(file, uris);
-        let error = Plain::new(&world, &files).check().await.unwrap_err();
+        let files = server.authority.issue(file, uris);
+        let error = RawTlsClient::new(&server, &files).check_health().await.unwrap_err();
         assert_eq!(error.code(), Code::Unauthenticated);
         assert!(error.message().contains("must have exactly one"), "{}", error.message());
     }
 }
 
 #[tokio::test]
-async fn another_authority_is_refused_in_the_handshake() {
-    let world = World::new(TransportLimits::default()).await;
+async fn handshake_rejects_certificate_from_another_ca() {
+    let server = TestServer::new(TransportLimits::default()).await;
     let dir = tempfile::tempdir().unwrap();
-    let mut files = Authority::new(dir.path()).issue("client", &["sojourn://dev/client/shop"]);
-    files.ca_file = world.authority.issue("trusted", &[]).ca_file;
-    let error = Plain::new(&world, &files).check().await.unwrap_err();
-    let text = causes(&error).join(": ");
+    let mut files = TestCa::new(dir.path()).issue("client", &["sojourn://dev/client/shop"]);
+    files.ca_file = server.authority.issue("trusted", &[]).ca_file;
+    let error = RawTlsClient::new(&server, &files).check_health().await.unwrap_err();
+    let text = error_chain(&error).join(": ");
     assert!(text.contains("received fatal alert"), "{text}");
 }
 
 #[tokio::test]
-async fn clients_may_not_call_what_is_between_nodes() {
-    let world = World::new(TransportLimits::default()).await;
-    let files = world.authority.issue("client", &["sojourn://dev/client/shop"]);
-    let channels = world.channels(&files, "dev", &client());
-    let channel = channels.channel(&world.address, PeerExpectation::AnyNode);
+async fn clients_cannot_call_node_to_node_rpcs() {
+    let server = TestServer::new(TransportLimits::default()).await;
+    let files = server.authority.issue("client", &["sojourn://dev/client/shop"]);
+    let channels = server.client_channels(&files, "dev", &client_identity());
+    let channel = channels.channel(&server.address, PeerExpectation::AnyNode);
     let error = MembershipServiceClient::new(channel).vote(RaftRequest::default()).await.unwrap_err();
     assert_eq!(error.code(), Code::PermissionDenied);
     assert_eq!(error.get_error_details().error_info().unwrap().reason, "NODE_CERTIFICATE_REQUIRED");
 }
 
 #[tokio::test]
-async fn refused_calls_do_not_cost_a_caller_its_connection() {
-    let routes = while_starting(Routes::default(), Environment::real().spawn);
-    let world = World::serving(routes, TransportLimits::default()).await;
+async fn rejected_requests_do_not_close_the_connection() {
+    let routes = startup_routes(Routes::default(), Environment::real().spawn);
+    let server = TestServer::start_with_routes(routes, TransportLimits::default()).await;
     for (uri, reason) in
         [("sojourn://dev/client/shop", "NOT_READY"), ("sojourn://prod/client/shop", "BAD_CERTIFICATE")]
     {
-        let channel = Plain::new(&world, &world.authority.issue(reason, &[uri])).channel;
+        let channel = RawTlsClient::new(&server, &server.authority.issue(reason, &[uri])).channel;
         // The request is large, so that the rejection arrives before the request has been fully sent.
         let request = HealthCheckRequest { service: "a".repeat(40_000) };
         let call = |_| async { HealthClient::new(channel.clone()).check(request.clone()).await.unwrap_err() };
@@ -194,47 +194,48 @@ async fn refused_calls_do_not_cost_a_caller_its_connection() {
 #[tokio::test]
 async fn a_node_starts_only_with_its_own_certificate() {
     let dir = tempfile::tempdir().unwrap();
-    let authority = Authority::new(dir.path());
-    let files = authority.issue("server", &[NODE]);
+    let authority = TestCa::new(dir.path());
+    let files = authority.issue("server", &[SERVER_URI]);
     let clock = Environment::real().clock;
-    let load =
-        |cluster: &str, own: &PeerIdentity| NodeTls::load(&files, cluster, own, clock.clone()).map(drop);
-    assert!(load("dev", &node("eu-1")).is_ok());
-    assert!(matches!(load("dev", &node("eu-2")), Err(TlsError::OtherNode { .. })));
-    assert!(matches!(load("prod", &node("eu-1")), Err(TlsError::Identity { .. })));
+    let load = |cluster: &str, identity: &PeerIdentity| {
+        NodeTls::load(&files, cluster, identity, clock.clone()).map(drop)
+    };
+    assert!(load("dev", &node_identity("eu-1")).is_ok());
+    assert!(matches!(load("dev", &node_identity("eu-2")), Err(TlsError::OtherNode { .. })));
+    assert!(matches!(load("prod", &node_identity("eu-1")), Err(TlsError::Identity { .. })));
     let missing = TlsFiles { ca_file: "none.pem".into(), ..files.clone() };
-    let error = NodeTls::load(&missing, "dev", &node("eu-1"), clock).map(drop).unwrap_err();
+    let error = NodeTls::load(&missing, "dev", &node_identity("eu-1"), clock).map(drop).unwrap_err();
     assert!(error.to_string().contains("none.pem"), "{error}");
 }
 
 #[tokio::test]
-async fn clients_beyond_the_limit_are_refused_and_nodes_and_operators_are_not() {
-    let world = World::new(TransportLimits { connections_max: 1, ..TransportLimits::default() }).await;
-    let connect = |file: &str, of: &str, own: PeerIdentity| {
-        let files = world.authority.issue(file, &[&format!("sojourn://dev/{of}")]);
-        world.channels(&files, "dev", &own)
+async fn connection_limit_rejects_clients_but_not_nodes_or_operators() {
+    let server = TestServer::new(TransportLimits { connections_max: 1, ..TransportLimits::default() }).await;
+    let connect = |file: &str, uri_path: &str, identity: PeerIdentity| {
+        let files = server.authority.issue(file, &[&format!("sojourn://dev/{uri_path}")]);
+        server.client_channels(&files, "dev", &identity)
     };
-    let first = connect("first", "client/shop", client());
-    world.check(&first, PeerExpectation::AnyNode).await.unwrap();
-    let second = connect("second", "client/shop", client());
-    assert!(world.check(&second, PeerExpectation::AnyNode).await.is_err(), "the limit is reached");
+    let first = connect("first", "client/shop", client_identity());
+    server.check_health(&first, PeerExpectation::AnyNode).await.unwrap();
+    let second = connect("second", "client/shop", client_identity());
+    assert!(server.check_health(&second, PeerExpectation::AnyNode).await.is_err(), "the limit is reached");
     let operator = connect("operator", "client/operator", PeerIdentity::Client { name: "operator".into() });
-    world.check(&operator, PeerExpectation::AnyNode).await.unwrap();
-    let other_node = connect("node", "node/eu/eu-2", node("eu-2"));
-    world.check(&other_node, PeerExpectation::AnyNode).await.unwrap();
+    server.check_health(&operator, PeerExpectation::AnyNode).await.unwrap();
+    let other_node = connect("node", "node/eu/eu-2", node_identity("eu-2"));
+    server.check_health(&other_node, PeerExpectation::AnyNode).await.unwrap();
     drop(first);
-    let has_room = async { while world.check(&second, PeerExpectation::AnyNode).await.is_err() {} };
-    tokio::time::timeout(Duration::from_secs(20), has_room).await.unwrap();
+    let slot_freed = async { while server.check_health(&second, PeerExpectation::AnyNode).await.is_err() {} };
+    tokio::time::timeout(Duration::from_secs(20), slot_freed).await.unwrap();
 }
 
 /// A client that uses rustls directly, and so accepts any server certificate signed by the CA without
 /// checking its identity.
-struct Plain {
+struct RawTlsClient {
     channel: tonic::transport::Channel,
 }
 
-impl Plain {
-    fn new(world: &World, files: &TlsFiles) -> Self {
+impl RawTlsClient {
+    fn new(server: &TestServer, files: &TlsFiles) -> Self {
         use hyper_util::rt::TokioIo;
         use rustls::pki_types::pem::PemObject;
         use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
@@ -252,9 +253,12 @@ impl Plain {
             .unwrap();
         config.alpn_protocols = vec![b"h2".to_vec()];
         let connector = tokio_rustls::TlsConnector::from(Arc::new(config));
-        let (network, address) = (world.env.network.clone(), world.address.clone());
+        let network = server.env.network.clone();
+        let address = server.address.clone();
         let connect = tower::service_fn(move |_: tonic::transport::Uri| {
-            let (network, address, connector) = (network.clone(), address.clone(), connector.clone());
+            let network = network.clone();
+            let address = address.clone();
+            let connector = connector.clone();
             async move {
                 let connection = network.connect(&address).await?;
                 let host = ServerName::try_from("localhost").unwrap();
@@ -265,12 +269,12 @@ impl Plain {
         Self { channel: endpoint.connect_with_connector_lazy(connect) }
     }
 
-    async fn check(self) -> Result<(), Status> {
+    async fn check_health(self) -> Result<(), Status> {
         HealthClient::new(self.channel).check(HealthCheckRequest::default()).await.map(drop)
     }
 }
 
 /// Returns the messages of an error and all its sources.
-fn causes(error: &dyn std::error::Error) -> Vec<String> {
+fn error_chain(error: &dyn std::error::Error) -> Vec<String> {
     std::iter::successors(Some(error), |error| error.source()).map(ToString::to_string).collect()
 }

@@ -11,12 +11,12 @@ pub(crate) enum CliError {
     Usage(String),
     /// A check failed. For example, an invariant was violated or an injected bug was not detected.
     #[error("{0}")]
-    Broken(String),
+    CheckFailed(String),
     /// A file could not be read or written.
-    #[error("{what}: {source}")]
+    #[error("{context}: {source}")]
     Io {
         /// A description of the failed operation, such as `cannot read plan.json`.
-        what: String,
+        context: String,
         /// The underlying I/O error.
         source: io::Error,
     },
@@ -24,21 +24,21 @@ pub(crate) enum CliError {
 
 impl CliError {
     /// Creates an I/O error whose message consists of `action`, the path and the cause.
-    pub(crate) fn file(what: &str, path: &Path, source: io::Error) -> Self {
-        Self::Io { what: format!("{what} {}", path.display()), source }
+    pub(crate) fn for_file(action: &str, path: &Path, source: io::Error) -> Self {
+        Self::Io { context: format!("{action} {}", path.display()), source }
     }
 
     /// Returns the process exit code for this error.
     pub(crate) fn exit_code(&self) -> u8 {
         match self {
-            Self::Broken(_) => 1,
+            Self::CheckFailed(_) => 1,
             Self::Usage(_) | Self::Io { .. } => 2,
         }
     }
 }
 
-impl From<sojourn_sim::Unknown> for CliError {
-    fn from(unknown: sojourn_sim::Unknown) -> Self {
+impl From<sojourn_sim::UnknownName> for CliError {
+    fn from(unknown: sojourn_sim::UnknownName) -> Self {
         Self::Usage(unknown.to_string())
     }
 }

@@ -9,6 +9,6 @@ pub(crate) fn now() -> Instant {
 }
 
 /// Returns the number of threads that this machine can run in parallel.
-pub(crate) fn cores() -> usize {
+pub(crate) fn core_count() -> usize {
     std::thread::available_parallelism().map_or(1, std::num::NonZero::get)
 }

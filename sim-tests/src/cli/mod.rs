@@ -7,7 +7,7 @@ mod error;
 mod host;
 mod output;
 mod panics;
-mod source;
+mod plan_source;
 
 use std::process::ExitCode;
 
@@ -18,16 +18,16 @@ use self::error::CliError;
 
 /// Parses the arguments, runs the command, and returns the process's exit code.
 pub(crate) fn main() -> ExitCode {
-    match run(Cli::parse().command) {
+    match run_command(Cli::parse().command) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            output::note(format!("error: {error}"));
+            output::print_diagnostic(format!("error: {error}"));
             ExitCode::from(error.exit_code())
         }
     }
 }
 
-fn run(command: Command) -> Result<(), CliError> {
+fn run_command(command: Command) -> Result<(), CliError> {
     match command {
         Command::Run(args) => commands::run::run(&args),
         Command::Replay(args) => commands::replay::run(&args),

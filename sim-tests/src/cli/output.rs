@@ -3,21 +3,21 @@
 use std::io::{self, Write};
 
 /// Prints a line of a command's result to standard output.
-pub(crate) fn line(text: impl AsRef<str>) {
-    print(&mut io::stdout().lock(), text.as_ref());
+pub(crate) fn print_line(text: impl AsRef<str>) {
+    write_line(&mut io::stdout().lock(), text.as_ref());
 }
 
 /// Prints several lines of a command's result to standard output.
-pub(crate) fn lines(lines: impl IntoIterator<Item = String>) {
-    lines.into_iter().for_each(line);
+pub(crate) fn print_lines(lines: impl IntoIterator<Item = String>) {
+    lines.into_iter().for_each(print_line);
 }
 
 /// Prints a progress or error message to standard error.
-pub(crate) fn note(text: impl AsRef<str>) {
-    print(&mut io::stderr().lock(), text.as_ref());
+pub(crate) fn print_diagnostic(text: impl AsRef<str>) {
+    write_line(&mut io::stderr().lock(), text.as_ref());
 }
 
-fn print(out: &mut impl Write, text: &str) {
+fn write_line(out: &mut impl Write, text: &str) {
     // Ignore write errors: the reader may have closed the pipe, as `| head` does.
     let _ = writeln!(out, "{text}");
 }
@@ -35,7 +35,7 @@ impl Table {
     }
 
     /// Appends a row below the existing rows.
-    pub(crate) fn row<const N: usize>(&mut self, cells: [String; N]) {
+    pub(crate) fn add_row<const N: usize>(&mut self, cells: [String; N]) {
         self.rows.push(cells.into());
     }
 
@@ -55,7 +55,7 @@ impl Table {
 
     /// Renders the table as lines of Markdown.
     #[cfg(any(test, feature = "planted-bugs"))]
-    pub(crate) fn markdown(&self) -> Vec<String> {
+    pub(crate) fn render_markdown(&self) -> Vec<String> {
         let line = |row: &Vec<String>| format!("| {} |", row.join(" | "));
         let mut lines: Vec<String> = self.rows.iter().map(line).collect();
         let columns = self.rows.first().map_or(0, Vec::len);
@@ -68,19 +68,22 @@ impl Table {
 mod tests {
     use super::*;
 
-    fn table() -> Table {
+    fn example_table() -> Table {
         let mut table = Table::new(["plant", "seeds"]);
-        table.row(["a-long-name".into(), "7".into()]);
+        table.add_row(["a-long-name".into(), "7".into()]);
         table
     }
 
     #[test]
     fn columns_are_as_wide_as_their_widest_cell() {
-        assert_eq!(table().render(), ["plant        seeds", "a-long-name  7"]);
+        assert_eq!(example_table().render(), ["plant        seeds", "a-long-name  7"]);
     }
 
     #[test]
-    fn a_table_for_a_readme() {
-        assert_eq!(table().markdown(), ["| plant | seeds |", "|---|---|", "| a-long-name | 7 |"]);
+    fn renders_markdown_table() {
+        assert_eq!(
+            example_table().render_markdown(),
+            ["| plant | seeds |", "|---|---|", "| a-long-name | 7 |"]
+        );
     }
 }

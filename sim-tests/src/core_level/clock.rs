@@ -7,91 +7,92 @@ use parking_lot::Mutex;
 use sojourn_node::env::Clock;
 
 use super::time::SimTime;
-use crate::record::EPOCH_MS;
+use crate::record::START_UNIX_MS;
 
 /// A node's wall and monotonic clocks. Faults change the wall clock, and the changes persist across restarts.
 pub(super) struct NodeClock {
     time: SimTime,
-    state: Mutex<State>,
+    skew: Mutex<ClockSkew>,
     /// Whether a clock fault is active.
-    disturbed: AtomicBool,
+    is_faulted: AtomicBool,
     /// Whether the node read the wall clock while the fault was active.
-    read: AtomicBool,
+    was_read_during_fault: AtomicBool,
 }
 
 /// How far a wall clock deviates from true time.
 #[derive(Clone, Copy)]
-struct State {
+struct ClockSkew {
     offset_us: i64,
     drift_ppm: i64,
-    drifts_since_us: u64,
+    drift_started_us: u64,
 }
 
 impl NodeClock {
     pub(super) fn new(time: SimTime, offset_ms: i64) -> Self {
-        let state = State { offset_us: offset_ms * 1_000, drift_ppm: 0, drifts_since_us: 0 };
-        let (disturbed, read) = (AtomicBool::new(false), AtomicBool::new(false));
-        Self { time, state: Mutex::new(state), disturbed, read }
+        let state = ClockSkew { offset_us: offset_ms * 1_000, drift_ppm: 0, drift_started_us: 0 };
+        let is_faulted = AtomicBool::new(false);
+        let was_read_during_fault = AtomicBool::new(false);
+        Self { time, skew: Mutex::new(state), is_faulted, was_read_during_fault }
     }
 
     /// Moves the wall clock by `by_ms` milliseconds. A negative value moves it backward.
     pub(super) fn step(&self, by_ms: i64) {
-        self.state.lock().offset_us += by_ms * 1_000;
+        self.skew.lock().offset_us += by_ms * 1_000;
     }
 
     /// Sets the drift rate in parts per million. The offset accumulated so far remains.
-    pub(super) fn drift(&self, ppm: i32) {
+    pub(super) fn set_drift_ppm(&self, ppm: i32) {
         let now_us = self.time.now_us();
-        let mut state = self.state.lock();
+        let mut state = self.skew.lock();
         state.offset_us = state.offset_at_us(now_us);
-        state.drifts_since_us = now_us;
+        state.drift_started_us = now_us;
         state.drift_ppm = i64::from(ppm);
     }
 
     /// Sets the offset from true time and stops any drift.
     pub(super) fn set_offset_ms(&self, offset_ms: i64) {
-        let mut state = self.state.lock();
-        *state = State { offset_us: offset_ms * 1_000, drift_ppm: 0, drifts_since_us: 0 };
+        let mut state = self.skew.lock();
+        *state = ClockSkew { offset_us: offset_ms * 1_000, drift_ppm: 0, drift_started_us: 0 };
     }
 
     /// Returns wall time minus true time, in milliseconds.
     pub(super) fn offset_ms(&self) -> i64 {
-        self.state.lock().offset_at_us(self.time.now_us()) / 1_000
+        self.skew.lock().offset_at_us(self.time.now_us()) / 1_000
     }
 
     /// Marks a clock fault as started or ended, and resets the flag that records reads during the fault.
-    pub(super) fn set_disturbed(&self, disturbed: bool) {
-        self.disturbed.store(disturbed, Ordering::Relaxed);
-        self.read.store(false, Ordering::Relaxed);
+    pub(super) fn set_faulted(&self, is_faulted: bool) {
+        self.is_faulted.store(is_faulted, Ordering::Relaxed);
+        self.was_read_during_fault.store(false, Ordering::Relaxed);
     }
 
     /// Returns whether the node read the wall clock during the current fault.
-    pub(super) fn was_read(&self) -> bool {
-        self.read.load(Ordering::Relaxed)
+    pub(super) fn was_read_during_fault(&self) -> bool {
+        self.was_read_during_fault.load(Ordering::Relaxed)
     }
 
     /// Returns the wall time in Unix milliseconds, without counting as a read by the node.
-    pub(super) fn look_ms(&self) -> u64 {
+    pub(super) fn peek_wall_ms(&self) -> u64 {
         let now_us = self.time.now_us();
-        let wall_us = i64::try_from(EPOCH_MS * 1_000 + now_us).unwrap_or(i64::MAX);
-        let wall_us = wall_us.saturating_add(self.state.lock().offset_at_us(now_us));
+        let wall_us = i64::try_from(START_UNIX_MS * 1_000 + now_us).unwrap_or(i64::MAX);
+        let wall_us = wall_us.saturating_add(self.skew.lock().offset_at_us(now_us));
         u64::try_from(wall_us).unwrap_or_default() / 1_000
     }
 }
 
-impl State {
+impl ClockSkew {
     fn offset_at_us(self, now_us: u64) -> i64 {
-        let since_us = i64::try_from(now_us.saturating_sub(self.drifts_since_us)).unwrap_or(i64::MAX);
+        let since_us = i64::try_from(now_us.saturating_sub(self.drift_started_us)).unwrap_or(i64::MAX);
         self.offset_us + since_us / 1_000 * self.drift_ppm / 1_000
     }
 }
 
 impl Clock for NodeClock {
     fn wall_ms(&self) -> u64 {
-        if self.disturbed.load(Ordering::Relaxed) {
-            self.read.store(true, Ordering::Relaxed);
+        if self.is_faulted.load(Ordering::Relaxed) {
+            self.was_read_during_fault.store(true, Ordering::Relaxed);
         }
-        self.look_ms()
+        self.peek_wall_ms()
     }
 
     fn monotonic(&self) -> Duration {

@@ -10,8 +10,8 @@ use parking_lot::Mutex;
 use sojourn_node::config::ApiConfig;
 use sojourn_node::coordinator::{Coordinator, CoordinatorParts, Replicas};
 use sojourn_node::replication::{
-    AckShortfall, Consistency, Coverage, Fetched, Lookups, Peers, ReadShortfall, Wanted, coverage, gather,
-    unless_silent, wait_acks,
+    AckShortfall, Consistency, Coverage, FetchScope, Lookups, PeerRecord, Peers, ReadShortfall, coverage,
+    read_from_quorum, timeout_if_unlinked, wait_acks,
 };
 use sojourn_node::security::PeerIdentity;
 use sojourn_node::session::epoch::covers;
@@ -19,61 +19,65 @@ use sojourn_node::session::{Dot, Key, Partition, ReplicaId, SessionLimits, Versi
 use sojourn_node::telemetry::Readiness;
 use tokio_util::sync::CancellationToken;
 
-use super::fetch::fetch_from;
-use super::node::{Running, Shared};
-use super::operations::SECRET;
+use super::node::{NodeContext, RunningNode};
+use super::operations::ID_KEY;
+use super::rpc::fetch_from;
 use super::world::World;
 
 /// The lookup rate limit. It is low enough that the unknown IDs of an overload burst exceed it.
 const LOOKUPS_PER_SECOND_MAX: u32 = 20;
 
 /// How often to check which replicas have a write, while waiting for them.
-const LOOK_AGAIN: Duration = Duration::from_millis(50);
+const COVERAGE_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Gives a node's coordinator access to the other replicas through the simulated network.
-struct Others {
-    me: Weak<Mutex<World>>,
-    shared: Arc<Shared>,
+struct SimReplicas {
+    world: Weak<Mutex<World>>,
+    context: Arc<NodeContext>,
 }
 
-impl Others {
+impl SimReplicas {
     /// Calls the closure with the local node's state. Returns the default value if the node is no longer
     /// running.
-    fn look<T: Default>(&self, look: impl FnOnce(&Running) -> T) -> T {
-        let Some(sim) = self.me.upgrade() else { return T::default() };
+    fn with_local_node<T: Default>(&self, look: impl FnOnce(&RunningNode) -> T) -> T {
+        let Some(sim) = self.world.upgrade() else { return T::default() };
         let mut world = sim.lock();
-        world.running(self.shared.at()).map(|run| look(run)).unwrap_or_default()
+        world.running_node(self.context.process_id()).map(|running| look(running)).unwrap_or_default()
     }
 
-    fn linked(&self) -> Vec<ReplicaId> {
-        self.me.upgrade().map(|sim| sim.lock().connected(self.shared.at())).unwrap_or_default()
+    fn connected_peers(&self) -> Vec<ReplicaId> {
+        self.world
+            .upgrade()
+            .map(|sim| sim.lock().connected_peers(self.context.process_id()))
+            .unwrap_or_default()
     }
 
-    fn fresh(&self, partition: Partition) -> BTreeMap<String, Option<Duration>> {
-        let (now, engine) = (self.shared.env.clock.monotonic(), &*self.shared.engine);
-        self.look(|run| run.core.fresh_as_of(partition, now, engine))
+    fn freshness_by_region(&self, partition: Partition) -> BTreeMap<String, Option<Duration>> {
+        let now = self.context.env.clock.monotonic();
+        let engine = &*self.context.engine;
+        self.with_local_node(|running| running.replication_core.fresh_as_of(partition, now, engine))
     }
 }
 
 #[async_trait]
-impl Peers for Others {
+impl Peers for SimReplicas {
     fn round_trips(&self) -> BTreeMap<ReplicaId, Duration> {
-        let now = self.shared.env.clock.monotonic();
-        self.look(|run| run.core.round_trips(now))
+        let now = self.context.env.clock.monotonic();
+        self.with_local_node(|running| running.replication_core.round_trips(now))
     }
 
     fn fresh_as_of(&self, partition: Partition) -> BTreeMap<String, Option<Duration>> {
-        self.fresh(partition)
+        self.freshness_by_region(partition)
     }
 
-    async fn fetch_states(&self, from: ReplicaId, keys: &[Key]) -> Option<Vec<Fetched>> {
-        let fetched = fetch_from(&self.me, &self.shared, from, keys.to_vec(), Wanted::State).await;
+    async fn fetch_states(&self, from: ReplicaId, keys: &[Key]) -> Option<Vec<PeerRecord>> {
+        let fetched = fetch_from(&self.world, &self.context, from, keys.to_vec(), FetchScope::State).await;
         fetched.map(|(_, fetched)| fetched)
     }
 }
 
 #[async_trait]
-impl Replicas for Others {
+impl Replicas for SimReplicas {
     async fn wait_acks(
         &self,
         partition: Partition,
@@ -81,8 +85,8 @@ impl Replicas for Others {
         level: Consistency,
         timeout: Duration,
     ) -> Result<(), AckShortfall> {
-        let Shared { acks, membership, .. } = &*self.shared;
-        wait_acks(acks, membership, (partition, dot), level, timeout, || self.linked()).await
+        let NodeContext { acks, membership, .. } = &*self.context;
+        wait_acks(acks, membership, (partition, dot), level, timeout, || self.connected_peers()).await
     }
 
     async fn fetch(
@@ -90,18 +94,19 @@ impl Replicas for Others {
         key: Key,
         level: Consistency,
         timeout: Duration,
-    ) -> Result<Vec<Fetched>, ReadShortfall> {
-        let shared = &self.shared;
-        let ask = |replica| {
-            let answer = fetch_from(&self.me, shared, replica, vec![key], Wanted::State);
-            unless_silent(self.linked().contains(&replica), answer)
+    ) -> Result<Vec<PeerRecord>, ReadShortfall> {
+        let context = &self.context;
+        let fetch_from_replica = |replica| {
+            let response = fetch_from(&self.world, context, replica, vec![key], FetchScope::State);
+            timeout_if_unlinked(self.connected_peers().contains(&replica), response)
         };
-        let (partition, me) = (shared.engine.partition(&key), shared.me.replica);
-        gather(shared.membership.clone(), me, partition, level, timeout, ask).await
+        let partition = context.engine.partition(&key);
+        let me = context.origin.replica;
+        read_from_quorum(context.membership.clone(), me, partition, level, timeout, fetch_from_replica).await
     }
 
     fn coverage(&self, partition: Partition, vector: &VersionVector) -> Coverage {
-        self.look(|run| run.coverage(partition, vector))
+        self.with_local_node(|running| running.coverage(partition, vector))
     }
 
     async fn wait_coverage(
@@ -111,32 +116,32 @@ impl Replicas for Others {
         is_wanted: &(dyn for<'a> Fn(&'a Coverage) -> bool + Sync),
         timeout: Duration,
     ) -> Coverage {
-        let is_reached = async {
+        let poll_until_reached = async {
             while !is_wanted(&self.coverage(partition, vector)) {
-                tokio::time::sleep(LOOK_AGAIN).await;
+                tokio::time::sleep(COVERAGE_POLL_INTERVAL).await;
             }
         };
         // A timeout is not an error: the caller gets the coverage reached so far.
-        let _ = tokio::time::timeout(timeout, is_reached).await;
+        let _ = tokio::time::timeout(timeout, poll_until_reached).await;
         self.coverage(partition, vector)
     }
 
     fn fresh_as_of(&self, partition: Partition) -> BTreeMap<String, Option<Duration>> {
-        self.fresh(partition)
+        self.freshness_by_region(partition)
     }
 }
 
-impl Running {
+impl RunningNode {
     /// Returns, for each region, whether this node knows that the region's replicas have all writes in
     /// `vector`.
     pub(super) fn coverage(&self, partition: Partition, vector: &VersionVector) -> Coverage {
-        let shared = &self.shared;
-        let is_here = covers(&shared.engine.vector(partition), vector);
-        coverage(shared.me, &shared.membership(), partition, vector, &shared.acks, |replica| {
-            if replica == shared.me.replica {
-                is_here
+        let context = &self.context;
+        let is_covered_locally = covers(&context.engine.vector(partition), vector);
+        coverage(context.origin, &context.membership(), partition, vector, &context.acks, |replica| {
+            if replica == context.origin.replica {
+                is_covered_locally
             } else {
-                self.core.is_known_to_hold(replica, partition, vector)
+                self.replication_core.is_known_to_hold(replica, partition, vector)
             }
         })
     }
@@ -144,18 +149,18 @@ impl Running {
 
 impl World {
     /// Builds the coordinator for a node that is starting.
-    pub(super) fn coordinator(&self, shared: &Arc<Shared>) -> Arc<Coordinator> {
-        let Shared { engine, membership, env, .. } = &**shared;
-        let others = Arc::new(Others { me: self.weak(), shared: shared.clone() });
+    pub(super) fn build_coordinator(&self, context: &Arc<NodeContext>) -> Arc<Coordinator> {
+        let NodeContext { engine, membership, env, .. } = &**context;
+        let sim_replicas = Arc::new(SimReplicas { world: self.weak_handle(), context: context.clone() });
         let config = ApiConfig { lookups_per_second_max: LOOKUPS_PER_SECOND_MAX, ..ApiConfig::default() };
         let lookups = Lookups::new(
             engine.clone(),
-            others.clone(),
+            sim_replicas.clone(),
             membership.clone(),
             env.clone(),
             config.lookups_per_second_max,
         );
-        let region = match &shared.identity {
+        let region = match &context.identity {
             PeerIdentity::Node { region, .. } => region.clone(),
             PeerIdentity::Client { .. } => String::new(),
         };
@@ -164,17 +169,17 @@ impl World {
         readiness.set(true);
         Arc::new(Coordinator::new(CoordinatorParts {
             engine: engine.clone(),
-            replicas: others,
+            replicas: sim_replicas,
             lookups,
             membership: membership.clone(),
-            replica: shared.me.replica,
+            replica: context.origin.replica,
             region,
             env: env.clone(),
             config,
             limits: SessionLimits::default(),
             counters: Arc::default(),
             readiness,
-            key_secret: SECRET,
+            key_secret: ID_KEY,
             closing: CancellationToken::new(),
         }))
     }

@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use sojourn_node::env::{Connection, Environment, Listener, Network, SharedRng};
 
 use super::clock::NodeClock;
-use super::tasks::Tasks;
+use super::tasks::TaskGroup;
 
 /// A `Network` that rejects every listen and connect, because the core level never opens a socket.
 struct NoNetwork;
@@ -23,7 +23,8 @@ impl Network for NoNetwork {
     }
 }
 
-pub(super) fn environment(clock: Arc<NodeClock>, tasks: Tasks, seed: u64) -> Environment {
-    let (rng, network) = (SharedRng::from_seed(seed), Arc::new(NoNetwork));
+pub(super) fn build_environment(clock: Arc<NodeClock>, tasks: TaskGroup, seed: u64) -> Environment {
+    let rng = SharedRng::from_seed(seed);
+    let network = Arc::new(NoNetwork);
     Environment { clock, rng, network, spawn: Arc::new(tasks) }
 }

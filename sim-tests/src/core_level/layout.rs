@@ -4,19 +4,19 @@ use sojourn_node::membership::{ClusterState, Membership, NodeState};
 use sojourn_node::session::{Partition, ReplicaId};
 
 /// Returns whether `replica` serves client reads of `partition`.
-pub(super) fn serves(membership: &Membership, replica: ReplicaId, partition: Partition) -> bool {
+pub(super) fn serves_partition(membership: &Membership, replica: ReplicaId, partition: Partition) -> bool {
     let Some(regions) = membership.layout.read_replicas(partition) else { return false };
     regions.values().any(|replicas| replicas.contains(&replica))
 }
 
 /// Returns the replicas that serve `partition`, ordered by region.
-pub(super) fn serving(membership: &Membership, partition: Partition) -> Vec<ReplicaId> {
+pub(super) fn serving_replicas(membership: &Membership, partition: Partition) -> Vec<ReplicaId> {
     let regions = membership.layout.read_replicas(partition);
     regions.into_iter().flat_map(|regions| regions.values().flatten().copied()).collect()
 }
 
 /// Returns whether a layout change is in progress.
-pub(super) fn is_changing(membership: &Membership) -> bool {
+pub(super) fn is_rebalancing(membership: &Membership) -> bool {
     membership.layout.next.is_some()
 }
 
@@ -25,4 +25,4 @@ pub(super) fn is_removed(state: &ClusterState, replica: ReplicaId) -> bool {
 }
 
 /// The state of a member that was permanently removed.
-pub(super) const GONE: NodeState = NodeState::Removed;
+pub(super) const REMOVED: NodeState = NodeState::Removed;

@@ -10,7 +10,6 @@ mod clock;
 mod coordinator;
 mod environment;
 mod faults;
-mod fetch;
 mod freshness;
 mod layout;
 mod links;
@@ -22,7 +21,8 @@ mod operations;
 mod phases;
 mod receipts;
 mod replication;
-mod start;
+mod rpc;
+mod startup;
 mod tasks;
 #[cfg(test)]
 mod tests;
@@ -33,11 +33,11 @@ use tokio::runtime::{Builder, RngSeed};
 
 use self::world::World;
 use crate::plan::Plan;
-use crate::record::{Outcome, Recorder};
+use crate::record::{Recorder, RunOutcome};
 use crate::run::RunError;
 
 /// Runs a plan at the core level and returns its outcome.
-pub(crate) fn run(plan: &Plan, recorder: Recorder) -> Result<Outcome, RunError> {
+pub(crate) fn run(plan: &Plan, recorder: Recorder) -> Result<RunOutcome, RunError> {
     // With a paused clock, tokio jumps to the next timer as soon as all tasks are idle. The seed makes
     // `select!` deterministic.
     let seed = RngSeed::from_bytes(&plan.seed.to_le_bytes());
@@ -50,35 +50,35 @@ pub(crate) fn run(plan: &Plan, recorder: Recorder) -> Result<Outcome, RunError> 
 }
 
 /// Bootstraps the cluster, and then runs the phases concurrently with the event loop.
-async fn run_world(plan: &Plan, recorder: Recorder) -> Result<Outcome, RunError> {
+async fn run_world(plan: &Plan, recorder: Recorder) -> Result<RunOutcome, RunError> {
     let sim = World::new(plan, recorder);
     {
         let mut world = sim.lock();
-        for (node, region) in plan.shape.placed() {
+        for (node, region) in plan.shape.nodes_with_regions() {
             let offset_ms = plan.shape.clock_offsets_ms.get(usize::from(node.0)).copied();
             world.add_machine(region, offset_ms.unwrap_or_default());
         }
-        world.found().map_err(|error| RunError(error.to_string()))?;
-        let nodes: Vec<_> = plan.shape.placed().map(|(node, _)| node).collect();
+        world.bootstrap_cluster().map_err(|error| RunError(error.to_string()))?;
+        let nodes: Vec<_> = plan.shape.nodes_with_regions().map(|(node, _)| node).collect();
         for node in nodes {
-            world.start(node);
+            world.start_node(node);
         }
-        world.keep_membership();
+        world.tick_raft();
     }
     let phases = async {
         let outcome = phases::run(&sim).await;
-        sim.lock().end();
+        sim.lock().end_run();
         outcome
     };
-    let pump = world::run(&sim);
-    tokio::pin!(phases, pump);
-    let went = tokio::select! {
+    let event_loop = world::run_event_loop(&sim);
+    tokio::pin!(phases, event_loop);
+    let result = tokio::select! {
         biased;
-        () = &mut pump => Ok(()),
-        went = &mut phases => went,
+        () = &mut event_loop => Ok(()),
+        result = &mut phases => result,
     };
-    went?;
-    let blank = Recorder::new(plan, false);
-    let (recorder, simulated_us) = sim.lock().finish(blank);
+    result?;
+    let placeholder = Recorder::new(plan, false);
+    let (recorder, simulated_us) = sim.lock().finish(placeholder);
     Ok(recorder.finish(simulated_us))
 }

@@ -6,34 +6,34 @@ use sojourn_node::env::{Rng, StdRng};
 use tokio::sync::Notify;
 
 use super::world::World;
-use crate::plan::{Cut, Latency, NodeId, Plan};
+use crate::plan::{LatencyRange, NodeId, PartitionMode, Plan};
 
 /// Whether messages from one node currently reach another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Path {
+pub(super) enum PathState {
     /// Messages are delivered.
     Open,
     /// The fault with index `fault` drops or delays the messages.
-    Blocked { fault: usize, cut: Cut },
+    Blocked { fault: usize, mode: PartitionMode },
 }
 
 /// The nodes between which a network partition blocks messages.
 #[derive(Clone, Debug)]
-pub(super) enum Between {
+pub(super) enum PartitionScope {
     /// Separates the region with this index from all other regions.
     Region(usize),
     /// Separates the listed nodes from all other nodes.
-    Sides(Vec<NodeId>),
+    Nodes(Vec<NodeId>),
     /// Separates `left` from all other nodes, except that both sides can still reach `bridge`.
-    Halves { bridge: NodeId, left: Vec<NodeId> },
+    Bridged { bridge: NodeId, left: Vec<NodeId> },
     /// Blocks only the messages that `from` sends to `to`.
-    One { from: NodeId, to: NodeId },
+    OneWay { from: NodeId, to: NodeId },
 }
 
 /// The effect of a fault on the network.
 #[derive(Clone, Debug)]
-pub(super) enum Trouble {
-    Cut(Between, Cut),
+pub(super) enum NetworkFault {
+    Partition(PartitionScope, PartitionMode),
     Loss { permille: u16 },
     Duplicate { permille: u16 },
     Reorder { permille: u16 },
@@ -41,103 +41,123 @@ pub(super) enum Trouble {
 }
 
 /// The network's topology, latencies and active faults.
-pub(super) struct Network {
+pub(super) struct NetworkModel {
     /// The region index of each node, indexed by node ID.
-    pub(super) regions: Vec<usize>,
-    lan: Latency,
-    wan: Latency,
+    pub(super) node_regions: Vec<usize>,
+    lan_latency: LatencyRange,
+    wan_latency: LatencyRange,
     /// The active network faults, each with its index in the plan.
-    troubles: Vec<(usize, Trouble)>,
+    active_faults: Vec<(usize, NetworkFault)>,
     /// Notified when blocked messages may be able to proceed: a fault ended, or a node resumed or stopped.
-    pub(super) healed: Arc<Notify>,
+    pub(super) unblocked: Arc<Notify>,
 }
 
-impl Network {
+impl NetworkModel {
     pub(super) fn new(plan: &Plan) -> Self {
-        let (lan, wan) = (plan.shape.lan, plan.shape.wan);
-        Self { regions: Vec::new(), lan, wan, troubles: Vec::new(), healed: Arc::default() }
+        let lan_latency = plan.shape.lan;
+        let wan_latency = plan.shape.wan;
+        Self {
+            node_regions: Vec::new(),
+            lan_latency,
+            wan_latency,
+            active_faults: Vec::new(),
+            unblocked: Arc::default(),
+        }
     }
 
-    pub(super) fn add(&mut self, fault: usize, trouble: Trouble) {
-        self.troubles.push((fault, trouble));
+    pub(super) fn add_fault(&mut self, fault: usize, effect: NetworkFault) {
+        self.active_faults.push((fault, effect));
     }
 
-    pub(super) fn remove(&mut self, fault: usize) {
-        self.troubles.retain(|(of, _)| *of != fault);
-        self.healed.notify_waiters();
+    pub(super) fn remove_fault(&mut self, fault: usize) {
+        self.active_faults.retain(|(index, _)| *index != fault);
+        self.unblocked.notify_waiters();
     }
 
-    fn region(&self, node: NodeId) -> usize {
-        self.regions.get(usize::from(node.0)).copied().unwrap_or_default()
+    fn region_of(&self, node: NodeId) -> usize {
+        self.node_regions.get(usize::from(node.0)).copied().unwrap_or_default()
     }
 
-    pub(super) fn is_remote(&self, from: NodeId, to: NodeId) -> bool {
-        self.region(from) != self.region(to)
+    pub(super) fn is_cross_region(&self, from: NodeId, to: NodeId) -> bool {
+        self.region_of(from) != self.region_of(to)
     }
 
-    pub(super) fn path(&self, from: NodeId, to: NodeId) -> Path {
-        let blocks = |between: &Between| match between {
-            Between::Region(region) => (self.region(from) == *region) != (self.region(to) == *region),
-            Between::Sides(left) => left.contains(&from) != left.contains(&to),
-            Between::Halves { bridge, left } => {
+    pub(super) fn path_state(&self, from: NodeId, to: NodeId) -> PathState {
+        let blocks = |scope: &PartitionScope| match scope {
+            PartitionScope::Region(region) => {
+                (self.region_of(from) == *region) != (self.region_of(to) == *region)
+            }
+            PartitionScope::Nodes(left) => left.contains(&from) != left.contains(&to),
+            PartitionScope::Bridged { bridge, left } => {
                 from != *bridge && to != *bridge && left.contains(&from) != left.contains(&to)
             }
-            Between::One { from: sender, to: receiver } => (from, to) == (*sender, *receiver),
+            PartitionScope::OneWay { from: sender, to: receiver } => (from, to) == (*sender, *receiver),
         };
-        let blocked = self.troubles.iter().find_map(|(fault, trouble)| match trouble {
-            Trouble::Cut(between, cut) if blocks(between) => Some(Path::Blocked { fault: *fault, cut: *cut }),
+        let blocked = self.active_faults.iter().find_map(|(fault, effect)| match effect {
+            NetworkFault::Partition(scope, cut) if blocks(scope) => {
+                Some(PathState::Blocked { fault: *fault, mode: *cut })
+            }
             _ => None,
         });
-        blocked.unwrap_or(Path::Open)
+        blocked.unwrap_or(PathState::Open)
     }
 
     /// Returns whether messages pass between two nodes in both directions.
-    pub(super) fn sees(&self, one: NodeId, other: NodeId) -> bool {
-        self.path(one, other) == Path::Open && self.path(other, one) == Path::Open
+    pub(super) fn are_connected(&self, one: NodeId, other: NodeId) -> bool {
+        self.path_state(one, other) == PathState::Open && self.path_state(other, one) == PathState::Open
     }
 
     /// Samples a message's latency in microseconds. Also returns the index of the delay fault that increased
     /// it, if any.
-    pub(super) fn latency_us(&self, from: NodeId, to: NodeId, rng: &mut StdRng) -> (u64, Option<usize>) {
-        if !self.is_remote(from, to) {
-            return (draw(self.lan, rng), None);
+    pub(super) fn sample_latency_us(
+        &self,
+        from: NodeId,
+        to: NodeId,
+        rng: &mut StdRng,
+    ) -> (u64, Option<usize>) {
+        if !self.is_cross_region(from, to) {
+            return (sample_range_us(self.lan_latency, rng), None);
         }
-        let mut slowed = None;
-        let mut latency_us = draw(self.wan, rng);
-        for (fault, trouble) in &self.troubles {
-            if let Trouble::Delay { extra_ms } = trouble {
+        let mut delaying_fault = None;
+        let mut latency_us = sample_range_us(self.wan_latency, rng);
+        for (fault, effect) in &self.active_faults {
+            if let NetworkFault::Delay { extra_ms } = effect {
                 latency_us += extra_ms * 1_000;
-                slowed = Some(*fault);
+                delaying_fault = Some(*fault);
             }
         }
-        (latency_us, slowed)
+        (latency_us, delaying_fault)
     }
 
     /// Samples the latency between a client and a node in the same region, in microseconds.
-    pub(super) fn client_latency_us(&self, rng: &mut StdRng) -> u64 {
-        draw(self.lan, rng)
+    pub(super) fn sample_client_latency_us(&self, rng: &mut StdRng) -> u64 {
+        sample_range_us(self.lan_latency, rng)
     }
 
     /// Decides randomly whether an active fault hits a message, and returns the index of the first fault that
     /// does. `permille_of` selects the relevant faults and returns their probability.
-    pub(super) fn strikes(&self, rng: &mut StdRng, pick: impl Fn(&Trouble) -> Option<u16>) -> Option<usize> {
-        let struck = self.troubles.iter().find(|(_, trouble)| {
-            pick(trouble).is_some_and(|permille| rng.random_range(0..1_000) < u32::from(permille))
+    pub(super) fn roll_for_fault(
+        &self,
+        rng: &mut StdRng,
+        permille_of: impl Fn(&NetworkFault) -> Option<u16>,
+    ) -> Option<usize> {
+        let hit = self.active_faults.iter().find(|(_, effect)| {
+            permille_of(effect).is_some_and(|permille| rng.random_range(0..1_000) < u32::from(permille))
         });
-        struck.map(|(fault, _)| *fault)
+        hit.map(|(fault, _)| *fault)
     }
 }
 
-fn draw(latency: Latency, rng: &mut StdRng) -> u64 {
+fn sample_range_us(latency: LatencyRange, rng: &mut StdRng) -> u64 {
     rng.random_range(latency.us_min..=latency.us_max.max(latency.us_min))
 }
 
 impl World {
     /// Samples a message's latency in microseconds, and marks a delay fault that increased it as observed.
-    pub(super) fn latency_us(&mut self, from: NodeId, to: NodeId) -> u64 {
-        let (latency_us, slowed) = self.network.latency_us(from, to, &mut self.rng);
-        if let Some(fault) = slowed {
-            self.observed(fault);
+    pub(super) fn sample_latency_us(&mut self, from: NodeId, to: NodeId) -> u64 {
+        let (latency_us, delaying_fault) = self.network.sample_latency_us(from, to, &mut self.rng);
+        if let Some(fault) = delaying_fault {
+            self.mark_fault_observed(fault);
         }
         latency_us
     }

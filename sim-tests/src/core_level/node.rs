@@ -16,17 +16,17 @@ use sojourn_node::store::{Crash, SimDisk};
 use tokio::sync::watch;
 
 use super::clock::NodeClock;
-use super::environment::environment;
-use super::tasks::{DiskTiming, Tasks};
-use super::world::{World, seed_of};
+use super::environment::build_environment;
+use super::tasks::{DiskLatency, TaskGroup};
+use super::world::{World, derive_seed};
 use crate::plan::NodeId;
-use crate::record::{Happening, LostDisk, NodeState};
+use crate::record::{DiskLoss, NodeState, RunEvent};
 use sojourn_node::env::Rng;
 
-pub(super) const CLUSTER: &str = "sim";
+pub(super) const CLUSTER_ID: &str = "sim";
 
 /// An action that a paused node runs when it resumes.
-pub(super) type Deferred = Box<dyn FnOnce(&mut World) + Send>;
+pub(super) type DeferredAction = Box<dyn FnOnce(&mut World) + Send>;
 
 /// The state of a simulated node that persists across restarts, such as its disk and clock.
 pub(super) struct Machine {
@@ -39,32 +39,32 @@ pub(super) struct Machine {
     pub(super) disk: SimDisk,
     /// The latest cluster state that the node has received. It stands in for the Raft data on the node's
     /// disk.
-    pub(super) known: Option<Arc<ClusterState>>,
+    pub(super) cluster_state: Option<Arc<ClusterState>>,
     pub(super) clock: Arc<NodeClock>,
-    pub(super) timing: Arc<DiskTiming>,
+    pub(super) disk_latency: Arc<DiskLatency>,
     /// Increases with every start and stop, so that events for an earlier process can be ignored.
-    pub(super) life: u64,
-    pub(super) tasks: Tasks,
-    pub(super) paused: bool,
-    pub(super) deferred: Vec<Deferred>,
-    pub(super) run: Option<Running>,
+    pub(super) generation: u64,
+    pub(super) tasks: TaskGroup,
+    pub(super) is_paused: bool,
+    pub(super) deferred_actions: Vec<DeferredAction>,
+    pub(super) running: Option<RunningNode>,
     pub(super) state: NodeState,
     /// Whether the node is permanently gone and must never start again.
-    pub(super) retired: bool,
+    pub(super) is_retired: bool,
     /// Whether the cluster must reject this node, because its disk was wiped or cloned.
-    pub(super) fenced: bool,
+    pub(super) must_be_rejected: bool,
 }
 
 /// The in-memory state of a running node. It is lost when the process stops.
-pub(super) struct Running {
-    pub(super) shared: Arc<Shared>,
+pub(super) struct RunningNode {
+    pub(super) context: Arc<NodeContext>,
     pub(super) coordinator: Arc<Coordinator>,
-    pub(super) core: Core,
-    pub(super) view: watch::Sender<Arc<Membership>>,
+    pub(super) replication_core: Core,
+    pub(super) membership_sender: watch::Sender<Arc<Membership>>,
     /// Whether a `Change::Synced` report to the membership is in flight.
-    pub(super) reporting: bool,
+    pub(super) is_reporting_sync: bool,
     /// Whether the node is asking other replicas about idle sessions in order to lapse them.
-    pub(super) lapsing: bool,
+    pub(super) is_lapsing: bool,
     pub(super) rng: StdRng,
     pub(super) links: BTreeMap<sojourn_node::session::ReplicaId, OpenLink>,
     pub(super) links_opened: u64,
@@ -72,26 +72,26 @@ pub(super) struct Running {
     /// sample.
     pub(super) buffered_bytes_max: u64,
     /// Peers that opened the current link to this node. This node does not dial them until that link closes.
-    pub(super) accepted: BTreeSet<sojourn_node::session::ReplicaId>,
+    pub(super) accepted_peers: BTreeSet<sojourn_node::session::ReplicaId>,
     /// The peers that this node dials, each with the backoff before its next attempt, in milliseconds.
-    pub(super) dialled: BTreeMap<sojourn_node::session::ReplicaId, u64>,
+    pub(super) dial_backoff_ms: BTreeMap<sojourn_node::session::ReplicaId, u64>,
 }
 
 /// An open replication link: its ID in the replication core, and this node's end of the connection.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct OpenLink {
     pub(super) id: u64,
-    pub(super) conn: u64,
+    pub(super) connection_id: u64,
     /// The index of this node's end of the connection: 0 if it dialed, and 1 if it accepted.
     pub(super) side: usize,
     pub(super) origin: LinkOrigin,
 }
 
 /// The identity and handles that all tasks of a running node share.
-pub(super) struct Shared {
+pub(super) struct NodeContext {
     pub(super) node: NodeId,
-    pub(super) life: u64,
-    pub(super) me: Origin,
+    pub(super) generation: u64,
+    pub(super) origin: Origin,
     pub(super) engine: Arc<Engine>,
     pub(super) env: Environment,
     pub(super) acks: Acks,
@@ -100,39 +100,39 @@ pub(super) struct Shared {
     pub(super) identity: PeerIdentity,
 }
 
-impl Running {
+impl RunningNode {
     /// Returns the size of the largest per-peer buffer, in bytes.
-    pub(super) fn buffered_bytes(&self) -> u64 {
-        let engine = &self.shared.engine;
-        let peers = self.core.peers(self.shared.env.clock.monotonic(), &**engine);
+    pub(super) fn largest_peer_buffer_bytes(&self) -> u64 {
+        let engine = &self.context.engine;
+        let peers = self.replication_core.peers(self.context.env.clock.monotonic(), &**engine);
         peers.iter().map(|peer| peer.buffered_bytes).max().unwrap_or_default()
     }
 }
 
-impl Shared {
+impl NodeContext {
     pub(super) fn membership(&self) -> Arc<Membership> {
         self.membership.borrow().clone()
     }
 
     /// Returns the node ID and generation, which together identify this process.
-    pub(super) fn at(&self) -> (NodeId, u64) {
-        (self.node, self.life)
+    pub(super) fn process_id(&self) -> (NodeId, u64) {
+        (self.node, self.generation)
     }
 }
 
 impl Machine {
     /// Returns the node ID and generation, which together identify the current process.
-    pub(super) fn at(&self) -> (NodeId, u64) {
-        (self.id, self.life)
+    pub(super) fn process_id(&self) -> (NodeId, u64) {
+        (self.id, self.generation)
     }
 
-    pub(super) fn local(&self) -> LocalNode {
+    pub(super) fn local_node(&self) -> LocalNode {
         LocalNode {
             zone: self.zone.clone(),
-            cluster_id: CLUSTER.into(),
+            cluster_id: CLUSTER_ID.into(),
             name: self.name.clone(),
             region: self.region_name.clone(),
-            advertise: address(self.id),
+            advertise: node_address(self.id),
             weight: 1,
             bootstrap: false,
             bootstrap_wait: None,
@@ -143,17 +143,17 @@ impl Machine {
     }
 
     pub(super) fn is_up(&self) -> bool {
-        self.run.is_some() && !self.paused
+        self.running.is_some() && !self.is_paused
     }
 }
 
 /// Returns the network address of a node.
-pub(super) fn address(node: NodeId) -> String {
+pub(super) fn node_address(node: NodeId) -> String {
     format!("node-{}:7000", node.0)
 }
 
 /// Parses the node ID from an address that `node_address` returned.
-pub(super) fn at_address(address: &str) -> Option<NodeId> {
+pub(super) fn parse_node_address(address: &str) -> Option<NodeId> {
     address.strip_prefix("node-")?.strip_suffix(":7000")?.parse().ok().map(NodeId)
 }
 
@@ -161,10 +161,11 @@ impl World {
     /// Adds a stopped machine with an empty disk and a clock offset of `offset_ms`.
     pub(super) fn add_machine(&mut self, region: usize, offset_ms: i64) -> NodeId {
         let id = NodeId(u16::try_from(self.nodes.len()).unwrap_or(u16::MAX));
-        let timing = DiskTiming::new(self.plan.shape.sync_us, seed_of(&self.plan, &format!("disk {id}")));
-        let timing = Arc::new(timing);
+        let disk_latency =
+            DiskLatency::new(self.plan.shape.sync_us, derive_seed(&self.plan, &format!("disk {id}")));
+        let disk_latency = Arc::new(disk_latency);
         let region_name = self.plan.shape.regions.get(region).map(|region| region.name.clone());
-        self.network.regions.push(region);
+        self.network.node_regions.push(region);
         self.nodes.push(Machine {
             id,
             name: format!("n{}", id.0),
@@ -172,57 +173,57 @@ impl World {
             region_name: region_name.unwrap_or_default(),
             zone: self.plan.zone_name(id),
             disk: SimDisk::new(),
-            known: None,
+            cluster_state: None,
             clock: Arc::new(NodeClock::new(self.time, offset_ms)),
-            tasks: Tasks::new(timing.clone()),
-            timing,
-            life: 0,
-            paused: false,
-            deferred: Vec::new(),
-            run: None,
+            tasks: TaskGroup::new(disk_latency.clone()),
+            disk_latency,
+            generation: 0,
+            is_paused: false,
+            deferred_actions: Vec::new(),
+            running: None,
             state: NodeState::Down,
-            retired: false,
-            fenced: false,
+            is_retired: false,
+            must_be_rejected: false,
         });
         id
     }
 
     /// Returns a node's in-memory state, or `None` if the process with this generation is not running.
-    pub(super) fn running(&mut self, (node, life): (NodeId, u64)) -> Option<&mut Running> {
-        let machine = self.machine(node).filter(|machine| machine.life == life)?;
-        machine.run.as_mut()
+    pub(super) fn running_node(&mut self, (node, generation): (NodeId, u64)) -> Option<&mut RunningNode> {
+        let machine = self.machine(node).filter(|machine| machine.generation == generation)?;
+        machine.running.as_mut()
     }
 
     /// Starts a node's next generation with a new task group, and returns its environment.
-    pub(super) fn new_life(&mut self, node: NodeId) -> Option<Environment> {
-        let label = format!("{node} life {}", self.machine(node)?.life + 1);
-        let seed = seed_of(&self.plan, &label);
+    pub(super) fn start_generation(&mut self, node: NodeId) -> Option<Environment> {
+        let label = format!("{node} life {}", self.machine(node)?.generation + 1);
+        let seed = derive_seed(&self.plan, &label);
         let machine = self.machine(node)?;
         machine.tasks.kill();
-        machine.life += 1;
-        machine.paused = false;
-        machine.tasks = Tasks::new(machine.timing.clone());
-        Some(environment(machine.clock.clone(), machine.tasks.clone(), seed))
+        machine.generation += 1;
+        machine.is_paused = false;
+        machine.tasks = TaskGroup::new(machine.disk_latency.clone());
+        Some(build_environment(machine.clock.clone(), machine.tasks.clone(), seed))
     }
 
     pub(super) fn set_state(&mut self, node: NodeId, state: NodeState) {
         let Some(machine) = self.machine(node) else { return };
         if machine.state != state {
             machine.state = state;
-            self.record(Happening::Node { node, state });
+            self.record(RunEvent::NodeStateChanged { node, state });
         }
     }
 
     /// Stops all tasks of a machine immediately, without notifying its peers.
-    fn stop(&mut self, node: NodeId, state: NodeState) {
+    fn stop_silently(&mut self, node: NodeId, state: NodeState) {
         let Some(machine) = self.machine(node) else { return };
         machine.tasks.kill();
-        machine.life += 1;
-        machine.run = None;
-        machine.paused = false;
-        machine.deferred.clear();
+        machine.generation += 1;
+        machine.running = None;
+        machine.is_paused = false;
+        machine.deferred_actions.clear();
         self.set_state(node, state);
-        self.network.healed.notify_waiters();
+        self.network.unblocked.notify_waiters();
     }
 
     /// Simulates a power loss, which discards unsynced data. With `torn`, the disk may keep a part of that
@@ -231,60 +232,61 @@ impl World {
         let crash = if torn { Crash::Torn { seed: self.rng.random() } } else { Crash::Clean };
         let Some(machine) = self.machine(node) else { return };
         machine.disk.crash(crash);
-        let was_up = machine.run.is_some();
-        self.stop(node, NodeState::Down);
+        let was_up = machine.running.is_some();
+        self.stop_silently(node, NodeState::Down);
         if was_up {
-            self.record(Happening::DiskLost { node, lost: LostDisk::Unsynced });
+            self.record(RunEvent::DiskDataLost { node, loss: DiskLoss::Unsynced });
         }
     }
 
     /// Kills a machine's process. The disk keeps everything written to it, but writes still buffered in
     /// memory are lost.
-    pub(super) fn kill(&mut self, node: NodeId) {
+    pub(super) fn kill_process(&mut self, node: NodeId) {
         let Some(machine) = self.machine(node) else { return };
-        let was_up = machine.run.is_some();
-        self.hang_up(node);
-        self.stop(node, NodeState::Down);
+        let was_up = machine.running.is_some();
+        self.close_node_connections(node);
+        self.stop_silently(node, NodeState::Down);
         if was_up {
-            self.record(Happening::DiskLost { node, lost: LostDisk::Unsynced });
+            self.record(RunEvent::DiskDataLost { node, loss: DiskLoss::Unsynced });
         }
     }
 
     /// Closes a node's connections and stops it, as when it exits or the cluster rejects it.
-    pub(super) fn end_node(&mut self, node: NodeId, state: NodeState) {
-        self.hang_up(node);
-        self.stop(node, state);
+    pub(super) fn exit_process(&mut self, node: NodeId, state: NodeState) {
+        self.close_node_connections(node);
+        self.stop_silently(node, state);
     }
 
     /// Shuts a node down gracefully, and then starts it again.
     pub(super) fn restart(&mut self, node: NodeId) {
-        let Some(run) = self.machine(node).and_then(|machine| machine.run.take()) else { return };
-        self.hang_up(node);
+        let Some(running) = self.machine(node).and_then(|machine| machine.running.take()) else { return };
+        self.close_node_connections(node);
         self.set_state(node, NodeState::Down);
-        let (at, engine) = (run.shared.at(), run.shared.engine.clone());
+        let process = running.context.process_id();
+        let engine = running.context.engine.clone();
         let shutdown = async move { engine.shutdown().await };
-        self.run_at(at, shutdown, move |world, ()| {
-            world.stop(node, NodeState::Down);
-            world.start(node);
+        self.run_on_node(process, shutdown, move |world, ()| {
+            world.stop_silently(node, NodeState::Down);
+            world.start_node(node);
         });
     }
 
     pub(super) fn pause(&mut self, node: NodeId) {
         let Some(machine) = self.machine(node).filter(|machine| machine.is_up()) else { return };
-        machine.paused = true;
+        machine.is_paused = true;
         machine.tasks.pause();
         self.set_state(node, NodeState::Paused);
     }
 
     pub(super) fn resume(&mut self, node: NodeId) {
-        let Some(machine) = self.machine(node).filter(|machine| machine.paused) else { return };
-        machine.paused = false;
+        let Some(machine) = self.machine(node).filter(|machine| machine.is_paused) else { return };
+        machine.is_paused = false;
         machine.tasks.resume();
-        let deferred = std::mem::take(&mut machine.deferred);
+        let deferred = std::mem::take(&mut machine.deferred_actions);
         self.set_state(node, NodeState::Up);
-        for act in deferred {
-            act(self);
+        for action in deferred {
+            action(self);
         }
-        self.network.healed.notify_waiters();
+        self.network.unblocked.notify_waiters();
     }
 }

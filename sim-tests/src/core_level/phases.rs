@@ -11,100 +11,104 @@ use sojourn_node::replication::Consistency;
 use sojourn_node::session::{Partition, SecretHash, VersionVector};
 
 use super::layout;
-use super::node::Running;
-use super::observe::held_partitions;
-use super::operations::{Call, NAMESPACE, Request, Sessions, call, creation, run_clients, token as token_of};
-use super::world::{Sim, World};
+use super::node::RunningNode;
+use super::observe::served_partitions;
+use super::operations::{
+    ClientRequest, ClientSessions, NAMESPACE, RequestKind, create_request, encode_token, send_request,
+    spawn_clients,
+};
+use super::world::{SharedWorld, World};
 use crate::plan::{NodeId, SessionId};
-use crate::record::{Happening, IdName, Phase};
+use crate::record::{IdVersion, Phase, RunEvent};
 use crate::run::RunError;
 
 /// How long the cluster may take to start.
-const UP_MS_MAX: u64 = 20_000;
+const STARTUP_TIMEOUT_MS: u64 = 20_000;
 
 /// How long to wait for in-flight requests at the end of the chaos phase.
-const DRAIN_MS: u64 = 4_500;
+const REQUEST_DRAIN_MS: u64 = 4_500;
 
 /// How long clients may take after the heal to finish the requests that queued behind slow ones.
-const LAST_CALLS_MS_MAX: u64 = 90_000;
+const CLIENT_FINISH_TIMEOUT_MS: u64 = 90_000;
 
-const FRESH_TIMEOUT: Duration = Duration::from_secs(5);
+const LIVENESS_REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The lifetime of a session that the liveness phase creates.
-const LASTS_MS: u64 = 3_600_000;
+const LIVENESS_SESSION_TTL_MS: u64 = 3_600_000;
 
 /// Runs all phases in order, and then ends the run.
-pub(super) async fn run(sim: &Sim) -> Result<(), RunError> {
+pub(super) async fn run(sim: &SharedWorld) -> Result<(), RunError> {
     let (chaos_ms, converge_ms_max) = {
         let world = sim.lock();
         (world.plan.chaos_ms, world.plan.converge_ms_max)
     };
-    wait_until(sim, UP_MS_MAX, World::is_linked).await;
-    if !sim.lock().is_linked() {
+    wait_until(sim, STARTUP_TIMEOUT_MS, World::is_fully_connected).await;
+    if !sim.lock().is_fully_connected() {
         return Err(RunError("the cluster did not start".into()));
     }
     set_policy(sim).await?;
     {
         let mut world = sim.lock();
-        world.record(Happening::Phase(Phase::Chaos));
-        world.keep_observing();
+        world.record(RunEvent::PhaseStarted(Phase::Chaos));
+        world.tick_observer();
         world.schedule_faults();
-        run_clients(&mut world);
+        spawn_clients(&mut world);
     }
     sleep_ms(chaos_ms).await;
-    wait_until(sim, DRAIN_MS, |world| world.sessions.busy_clients == 0).await;
+    wait_until(sim, REQUEST_DRAIN_MS, |world| world.sessions.busy_clients == 0).await;
     sim.lock().heal();
     // A client sends its requests sequentially, so some may still be queued.
-    wait_until(sim, LAST_CALLS_MS_MAX, |world| world.sessions.busy_clients == 0).await;
-    let is_healed =
-        |world: &mut World| world.is_converged() && world.unfenced().is_empty() && world.are_links_alive();
+    wait_until(sim, CLIENT_FINISH_TIMEOUT_MS, |world| world.sessions.busy_clients == 0).await;
+    let is_healed = |world: &mut World| {
+        world.is_converged() && world.unfenced_nodes().is_empty() && world.are_links_alive()
+    };
     wait_until(sim, converge_ms_max, is_healed).await;
     {
         let mut world = sim.lock();
-        world.must_be_converged("after the heal");
+        world.check_convergence("after the heal");
         // Every removed or fenced node must have stopped serving by now.
-        for node in world.unfenced() {
-            world.record(Happening::FencingFailed { node });
+        for node in world.unfenced_nodes() {
+            world.record(RunEvent::FencingFailed { node });
         }
-        world.record(Happening::Phase(Phase::Liveness));
+        world.record(RunEvent::PhaseStarted(Phase::Liveness));
     }
-    fresh_calls(sim).await;
-    wait_until(sim, converge_ms_max, |world| world.is_converged() && !world.is_lapsing()).await;
+    send_liveness_requests(sim).await;
+    wait_until(sim, converge_ms_max, |world| world.is_converged() && !world.is_any_node_lapsing()).await;
     {
         let mut world = sim.lock();
-        world.must_be_converged("after new requests");
-        world.comparing = true;
-        world.record(Happening::Phase(Phase::Comparison));
+        world.check_convergence("after new requests");
+        world.is_comparing = true;
+        world.record(RunEvent::PhaseStarted(Phase::Comparison));
     }
     // The first pass finds corrupt records on disk, which are repaired before the second pass.
     for _ in 0..2 {
-        sim.lock().look_at_all();
+        sim.lock().probe_all_sessions();
         // Allow time for the probes that must read from disk.
         sleep_ms(1_000).await;
         wait_until(sim, converge_ms_max, World::is_converged).await;
     }
     let mut world = sim.lock();
-    world.must_be_converged("after every session was read");
-    if let Some((node, session)) = world.unread() {
+    world.check_convergence("after every session was read");
+    if let Some((node, session)) = world.find_unfinished_probe() {
         let detail = format!("{node} stores {session} but did not report it in the final comparison");
-        world.record(Happening::Impossible { invariant: "I17", detail });
+        world.record(RunEvent::ViolationDetected { invariant: "I17", detail });
     }
-    for node in world.up() {
-        world.sample(node);
+    for node in world.running_node_ids() {
+        world.record_sample(node);
     }
-    world.end();
+    world.end_run();
     Ok(())
 }
 
 /// Sets the plan's session limit on every node, before any fault starts.
-async fn set_policy(sim: &Sim) -> Result<(), RunError> {
+async fn set_policy(sim: &SharedWorld) -> Result<(), RunError> {
     let Some(sessions_max) = sim.lock().plan.shape.sessions_max else { return Ok(()) };
     let coordinator =
-        sim.lock().nodes.first().and_then(|machine| Some(machine.run.as_ref()?.coordinator.clone()));
+        sim.lock().nodes.first().and_then(|machine| Some(machine.running.as_ref()?.coordinator.clone()));
     let coordinator = coordinator.ok_or_else(|| RunError("the first node is not running".into()))?;
     let policy = Policy { sessions_max: Some(sessions_max), ..Policy::default() };
-    let timeout = Some(Duration::from_millis(UP_MS_MAX));
-    let set = coordinator.admitted(timeout, |deadline| {
+    let timeout = Some(Duration::from_millis(STARTUP_TIMEOUT_MS));
+    let set = coordinator.run_admitted(timeout, |deadline| {
         let consistency = Some(Consistency::All);
         let options =
             WriteOptions { consistency, durability: Some(Durability::Synced), ..WriteOptions::default() };
@@ -120,9 +124,9 @@ async fn sleep_ms(ms: u64) {
 }
 
 /// Polls `condition` every 100 ms until it is true or `timeout_ms` has passed.
-async fn wait_until(sim: &Sim, ms_max: u64, is_so: impl Fn(&mut World) -> bool) {
-    for _ in 0..ms_max / 100 {
-        if is_so(&mut sim.lock()) {
+async fn wait_until(sim: &SharedWorld, timeout_ms: u64, condition: impl Fn(&mut World) -> bool) {
+    for _ in 0..timeout_ms / 100 {
+        if condition(&mut sim.lock()) {
             return;
         }
         sleep_ms(100).await;
@@ -130,99 +134,111 @@ async fn wait_until(sim: &Sim, ms_max: u64, is_so: impl Fn(&mut World) -> bool) 
 }
 
 /// Creates a session in each region, and reads it from every region with its causal token.
-async fn fresh_calls(sim: &Sim) {
-    let (me, regions, first) = {
+async fn send_liveness_requests(sim: &SharedWorld) {
+    let (weak_world, regions, first) = {
         let world = sim.lock();
-        (world.weak(), world.plan.shape.regions.len(), world.plan.operations.len())
+        (world.weak_handle(), world.plan.shape.regions.len(), world.plan.operations.len())
     };
     let mut operation = first;
     for region in 0..regions {
         let session = SessionId(1_000_000 + u32::try_from(region).unwrap_or_default());
         let target = {
             let partition = sim.lock().sessions.partition(session);
-            Target { key: Sessions::key(session), partition, shown: SecretHash::FIRST }
+            Target { key: ClientSessions::key(session), partition, shown: SecretHash::FIRST }
         };
-        let fresh = |call| Request { target, call, revokes: None };
+        let build_request = |kind| ClientRequest { target, kind, revoked_session: None };
         let level = if region == 0 { Consistency::All } else { Consistency::LocalQuorum };
         let options = WriteOptions {
             consistency: Some(level),
             durability: Some(Durability::Synced),
             ..WriteOptions::default()
         };
-        let create = fresh(creation(Changes::default(), LASTS_MS, options));
-        let token = one_call(sim, operation, region, create).await.unwrap_or_default();
+        let create = build_request(create_request(Changes::default(), LIVENESS_SESSION_TTL_MS, options));
+        let token = send_and_record(sim, operation, region, create).await.unwrap_or_default();
         operation += 1;
         for reader in 0..regions {
             let level = if reader == region { Consistency::LocalQuorum } else { Consistency::LocalOne };
-            let causal_token = token_of(target.partition, &token);
+            let causal_token = encode_token(target.partition, &token);
             let options = ReadOptions { consistency: Some(level), causal_token, ..ReadOptions::default() };
-            one_call(sim, operation, reader, fresh(Call::Session(Operation::Read(options)))).await;
+            send_and_record(
+                sim,
+                operation,
+                reader,
+                build_request(RequestKind::Session(Operation::Read(options))),
+            )
+            .await;
             operation += 1;
         }
     }
-    drop(me);
+    drop(weak_world);
 }
 
-async fn one_call(sim: &Sim, operation: usize, region: usize, request: Request) -> Option<VersionVector> {
-    let me = {
+async fn send_and_record(
+    sim: &SharedWorld,
+    operation: usize,
+    region: usize,
+    request: ClientRequest,
+) -> Option<VersionVector> {
+    let weak_world = {
         let mut world = sim.lock();
-        world.record(Happening::Invoked { operation, again: false, shows: IdName::First });
-        world.weak()
+        world.record(RunEvent::RequestSent { operation, is_retry: false, presented_id: IdVersion::Original });
+        world.weak_handle()
     };
-    let (_, answer, token) = call(&me, region, None, request, FRESH_TIMEOUT).await;
-    sim.lock().record(Happening::Answered { operation, again: false, answer });
+    let (_, result, token) = send_request(&weak_world, region, None, request, LIVENESS_REQUEST_TIMEOUT).await;
+    sim.lock().record(RunEvent::RequestCompleted { operation, is_retry: false, result });
     token
 }
 
 impl World {
     /// Returns whether every node is running, has caught up, and has a link to every other node.
-    fn is_linked(&mut self) -> bool {
+    fn is_fully_connected(&mut self) -> bool {
         let others = self.nodes.len().saturating_sub(1);
         self.nodes.iter().all(|machine| {
             machine
-                .run
+                .running
                 .as_ref()
-                .is_some_and(|run| run.links.len() == others && run.shared.engine.is_current())
+                .is_some_and(|running| running.links.len() == others && running.context.engine.is_current())
         })
     }
 
     /// Ends all faults, resets the clocks, and starts every node that is allowed to run.
     fn heal(&mut self) {
-        self.record(Happening::Phase(Phase::Heal));
-        self.end_faults();
+        self.record(RunEvent::PhaseStarted(Phase::Heal));
+        self.end_all_faults();
         let nodes: Vec<NodeId> = self.nodes.iter().map(|machine| machine.id).collect();
         for node in nodes {
             let offset_ms = self.plan.shape.clock_offsets_ms.get(usize::from(node.0)).copied();
             let Some(machine) = self.machine(node) else { continue };
             machine.clock.set_offset_ms(offset_ms.unwrap_or_default());
-            machine.clock.set_disturbed(false);
-            let is_sick = machine.run.as_ref().is_some_and(|run| run.shared.engine.health().is_err());
-            if is_sick {
-                self.kill(node);
+            machine.clock.set_faulted(false);
+            let is_unhealthy =
+                machine.running.as_ref().is_some_and(|running| running.context.engine.health().is_err());
+            if is_unhealthy {
+                self.kill_process(node);
             }
             self.resume(node);
             let may_start = self.machine(node).is_some_and(|machine| {
-                use crate::record::NodeState::{Down, Refused};
-                matches!(machine.state, Down | Refused) && !machine.fenced
+                use crate::record::NodeState::{Down, Exited};
+                matches!(machine.state, Down | Exited) && !machine.must_be_rejected
             });
             if may_start {
-                self.start(node);
+                self.start_node(node);
             }
         }
     }
 
     /// Samples every running node, and probes every planned session on it.
-    fn look_at_all(&mut self) {
-        for node in self.up() {
-            self.sample(node);
+    fn probe_all_sessions(&mut self) {
+        for node in self.running_node_ids() {
+            self.record_sample(node);
             for session in 0..self.plan.shape.sessions {
-                self.probe(node, SessionId(session));
+                self.probe_session(node, SessionId(session));
             }
         }
     }
 
     fn is_converged(&mut self) -> bool {
-        self.difference().is_none()
+        self.find_divergence().is_none()
     }
 
     /// Returns whether every link has received a message recently.
@@ -230,73 +246,81 @@ impl World {
     /// A link that lost its last messages looks open until its heartbeat timeout. Until then, a write with
     /// consistency `ALL` would get too few confirmations.
     fn are_links_alive(&self) -> bool {
-        self.nodes.iter().filter_map(|machine| machine.run.as_ref()).all(|run| {
-            let silence_max = 2 * Duration::from_millis(run.shared.config.heartbeat_ms);
-            run.core.silence(run.shared.env.clock.monotonic()) <= silence_max
+        self.nodes.iter().filter_map(|machine| machine.running.as_ref()).all(|running| {
+            let silence_max = 2 * Duration::from_millis(running.context.config.heartbeat_ms);
+            running.replication_core.longest_link_silence(running.context.env.clock.monotonic())
+                <= silence_max
         })
     }
 
     /// Records a violation of I17 if the replicas have not converged. `when` is included in the message.
-    fn must_be_converged(&mut self, when: &str) {
-        if let Some(difference) = self.difference() {
+    fn check_convergence(&mut self, when: &str) {
+        if let Some(difference) = self.find_divergence() {
             let detail = format!("replicas did not converge in time {when}: {difference}");
-            self.record(Happening::Impossible { invariant: "I17", detail });
+            self.record(RunEvent::ViolationDetected { invariant: "I17", detail });
         }
     }
 
-    fn is_lapsing(&self) -> bool {
-        self.nodes.iter().filter_map(|machine| machine.run.as_ref()).any(|run| run.lapsing)
+    fn is_any_node_lapsing(&self) -> bool {
+        self.nodes.iter().filter_map(|machine| machine.running.as_ref()).any(|running| running.is_lapsing)
     }
 
     /// Returns a member to which the given node has no link, if there is one.
-    fn not_linked(&self, state: &ClusterState, run: &Running) -> Option<NodeId> {
-        let members = state.nodes.values().filter(|member| member.state != layout::GONE);
-        let others = members.map(|member| member.replica).filter(|peer| *peer != run.shared.me.replica);
-        others.filter(|peer| !run.links.contains_key(peer)).find_map(|peer| self.raft.machine_of(peer))
+    fn find_unlinked_peer(&self, state: &ClusterState, running: &RunningNode) -> Option<NodeId> {
+        let members = state.nodes.values().filter(|member| member.state != layout::REMOVED);
+        let others =
+            members.map(|member| member.replica).filter(|peer| *peer != running.context.origin.replica);
+        others
+            .filter(|peer| !running.links.contains_key(peer))
+            .find_map(|peer| self.raft.node_of_replica(peer))
     }
 
     /// Describes the first reason why the cluster has not converged. Returns `None` if it has converged.
-    fn difference(&mut self) -> Option<String> {
-        let state = self.raft.committed();
-        let membership = self.raft.view();
-        if layout::is_changing(&membership) {
+    fn find_divergence(&mut self) -> Option<String> {
+        let state = self.raft.committed_state();
+        let membership = self.raft.committed_membership();
+        if layout::is_rebalancing(&membership) {
             return Some("the layout is still changing".into());
         }
         // For each partition, the first replica visited is the reference for all others.
-        let mut firsts: BTreeMap<Partition, (NodeId, u128, VersionVector)> = BTreeMap::new();
-        for member in state.nodes.values().filter(|member| member.state != layout::GONE) {
-            let Some(node) = self.raft.machine_of(member.replica) else { continue };
+        let mut references: BTreeMap<Partition, (NodeId, u128, VersionVector)> = BTreeMap::new();
+        for member in state.nodes.values().filter(|member| member.state != layout::REMOVED) {
+            let Some(node) = self.raft.node_of_replica(member.replica) else { continue };
             let Some(machine) = self.nodes.get(usize::from(node.0)) else { continue };
-            let Some(run) = machine.run.as_ref().filter(|run| run.shared.me.replica == member.replica) else {
+            let Some(running) =
+                machine.running.as_ref().filter(|running| running.context.origin.replica == member.replica)
+            else {
                 return Some(format!("{node} does not run ({:?})", machine.state));
             };
-            if run.shared.membership().epoch < state.epoch {
+            if running.context.membership().epoch < state.epoch {
                 return Some(format!("{node} does not know the newest membership"));
             }
-            if let Some(peer) = self.not_linked(&state, run) {
+            if let Some(peer) = self.find_unlinked_peer(&state, running) {
                 return Some(format!("{node} has no link to {peer}"));
             }
-            if run.shared.engine.trusted_wall_ms().is_err() {
+            if running.context.engine.trusted_wall_ms().is_err() {
                 return Some(format!("{node} does not trust its clock yet"));
             }
-            if !run.shared.engine.is_current() {
+            if !running.context.engine.is_current() {
                 return Some(format!("{node} is still catching up"));
             }
-            if !membership.takes_calls(member.replica) {
+            if !membership.serves_traffic(member.replica) {
                 return Some(format!("{node} is {:?}", member.state));
             }
-            let engine = &run.shared.engine;
-            for partition in held_partitions(&membership, member.replica, engine) {
-                let (digest, vector) = (engine.digest(partition).digest, engine.vector(partition));
-                if engine.seen(partition) != vector {
+            let engine = &running.context.engine;
+            for partition in served_partitions(&membership, member.replica, engine) {
+                let digest = engine.digest(partition).digest;
+                let vector = engine.vector(partition);
+                if engine.highest_received(partition) != vector {
                     return Some(format!("{node} lacks entries below others in partition {}", partition.0));
                 }
-                let here = || (node, digest, vector.clone());
-                let (first, held, known) = firsts.entry(partition).or_insert_with(here);
-                if *held != digest {
+                let this_replica = || (node, digest, vector.clone());
+                let (first, first_digest, first_vector) =
+                    references.entry(partition).or_insert_with(this_replica);
+                if *first_digest != digest {
                     return Some(format!("{first} and {node} differ in partition {}", partition.0));
                 }
-                if *known != vector {
+                if *first_vector != vector {
                     let detail =
                         format!("{first} and {node} have different entries of partition {}", partition.0);
                     return Some(detail);

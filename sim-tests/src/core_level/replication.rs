@@ -6,109 +6,114 @@ use std::time::Duration;
 use sojourn_node::engine::LogEntry;
 use sojourn_node::replication::NewEntries;
 use sojourn_node::replication::core::{Effect, Event};
-use sojourn_node::session::{DecodeLimits, ReplicaId, Root, Session};
+use sojourn_node::session::{DecodeLimits, ReplicaId, Session, SessionState};
 
 use super::links::Frame;
 use super::node::OpenLink;
 use super::world::World;
 use crate::plan::NodeId;
-use crate::record::Happening;
+use crate::record::RunEvent;
 
 impl World {
     /// Passes an event to a node's replication core, and executes the resulting effects.
-    pub(super) fn handle(&mut self, at: (NodeId, u64), event: Event) {
-        let Some(run) = self.running(at) else { return };
-        let now = run.shared.env.clock.now();
-        let effects = run.core.handle(event, now, &*run.shared.engine, &mut run.rng);
+    pub(super) fn handle_replication_event(&mut self, process: (NodeId, u64), event: Event) {
+        let Some(running) = self.running_node(process) else { return };
+        let now = running.context.env.clock.now();
+        let effects = running.replication_core.handle(event, now, &*running.context.engine, &mut running.rng);
         for effect in effects {
-            self.carry_out(at, effect);
+            self.execute_effect(process, effect);
         }
     }
 
-    fn carry_out(&mut self, at: (NodeId, u64), effect: Effect) {
+    fn execute_effect(&mut self, process: (NodeId, u64), effect: Effect) {
         match effect {
             Effect::SendEntries { to, entries, relay } => {
-                if let Some(link) = self.link(at, to) {
-                    self.send_entries(link.conn, link.side, &entries, relay);
+                if let Some(link) = self.link_to(process, to) {
+                    self.send_entries(link.connection_id, link.side, &entries, relay);
                 }
             }
             Effect::Send { to, message } => {
-                if let Some(link) = self.link(at, to) {
-                    self.send(link.conn, link.side, Frame::Message(message));
+                if let Some(link) = self.link_to(process, to) {
+                    self.send_frame(link.connection_id, link.side, Frame::Message(message));
                 }
             }
             Effect::Close { peer, .. } => {
-                if let Some(link) = self.link(at, peer) {
+                if let Some(link) = self.link_to(process, peer) {
                     // Close the link only after the core has finished this event, as the driver's task does.
-                    self.after_us_at(at, 0, move |world| world.close(link.conn, link.side));
+                    self.schedule_on_node(process, 0, move |world| {
+                        world.close_connection(link.connection_id, link.side)
+                    });
                 }
             }
             Effect::ReadLog { peer, link, ranges, bytes_max } => {
-                let Some(run) = self.running(at) else { return };
-                let engine = run.shared.engine.clone();
+                let Some(running) = self.running_node(process) else { return };
+                let engine = running.context.engine.clone();
                 let read = async move { engine.read_log(&ranges, bytes_max).await };
-                self.run_at(at, read, move |world, page| {
-                    world.after_us_at(at, 0, move |world| {
-                        world.handle(at, Event::LogRead { peer, link, page })
+                self.run_on_node(process, read, move |world, page| {
+                    world.schedule_on_node(process, 0, move |world| {
+                        world.handle_replication_event(process, Event::LogRead { peer, link, page })
                     });
                 });
             }
-            Effect::Current { until } => {
-                if let Some(run) = self.running(at) {
-                    run.shared.engine.set_current_until(until);
+            Effect::SetServingDeadline { until } => {
+                if let Some(running) = self.running_node(process) {
+                    running.context.engine.set_current_until(until);
                 }
             }
-            Effect::Retire(floors) => {
-                self.trace(&("retire", at, floors.len()));
-                if let Some(run) = self.running(at) {
-                    floors.into_iter().for_each(|(partition, it)| run.shared.engine.retire(partition, it));
+            Effect::RetireOrigins(floors) => {
+                self.trace(&("retire", process, floors.len()));
+                if let Some(running) = self.running_node(process) {
+                    floors
+                        .into_iter()
+                        .for_each(|(partition, it)| running.context.engine.retire_origins(partition, it));
                 }
             }
             // Only the full level starts nodes from old snapshots.
-            Effect::CompareDisk(_) => {}
+            Effect::CheckDiskRollback(_) => {}
             Effect::Throttle { until } => {
-                if let Some(run) = self.running(at) {
-                    run.shared.engine.throttle(until);
+                if let Some(running) = self.running_node(process) {
+                    running.context.engine.throttle(until);
                 }
             }
-            Effect::CompareRecords(partitions) => self.compare_records(at, partitions),
+            Effect::CompareRecords(partitions) => self.start_record_comparison(process, partitions),
             Effect::Release(partitions) => {
-                self.trace(&("release", at, &partitions));
-                if let Some(run) = self.running(at) {
-                    run.shared.engine.release(partitions);
+                self.trace(&("release", process, &partitions));
+                if let Some(running) = self.running_node(process) {
+                    running.context.engine.release(partitions);
                 }
             }
-            Effect::StartTransfer { from, partition } => self.start_transfer(at, from, partition),
+            Effect::StartTransfer { from, partition } => self.start_transfer(process, from, partition),
             Effect::Synced { layout_version, partitions } => {
-                self.report_synced(at, layout_version, partitions);
+                self.report_synced(process, layout_version, partitions);
             }
             Effect::PassOver(gap) => {
-                if let Some(run) = self.running(at) {
-                    run.shared.engine.pass_over(gap);
+                if let Some(running) = self.running_node(process) {
+                    running.context.engine.skip_gap(gap);
                 }
             }
             Effect::Clock(verdict) => {
-                if let Some(run) = self.running(at) {
-                    run.shared.engine.set_clock(verdict);
-                    self.show_state(at.0);
+                if let Some(running) = self.running_node(process) {
+                    running.context.engine.set_clock(verdict);
+                    self.update_readiness(process.0);
                 }
             }
         }
     }
 
-    fn link(&mut self, at: (NodeId, u64), peer: ReplicaId) -> Option<OpenLink> {
-        self.running(at)?.links.get(&peer).copied()
+    fn link_to(&mut self, process: (NodeId, u64), peer: ReplicaId) -> Option<OpenLink> {
+        self.running_node(process)?.links.get(&peer).copied()
     }
 
     /// Records the timestamps of a node's newly committed writes, and passes the writes to its replication
     /// core.
-    pub(super) fn committed(&mut self, at: (NodeId, u64), new: NewEntries) {
-        let Some(run) = self.running(at) else { return };
-        let (origin, count) = (run.shared.me, run.shared.engine.config().partition_count);
-        let last = run.shared.engine.last_stamp();
-        for (entry, hlc) in new.entries.iter().zip(stamps(&new.entries, last)) {
-            self.record(Happening::Stamped {
-                node: at.0,
+    pub(super) fn handle_local_commits(&mut self, process: (NodeId, u64), new: NewEntries) {
+        let Some(running) = self.running_node(process) else { return };
+        let origin = running.context.origin;
+        let count = running.context.engine.config().partition_count;
+        let last = running.context.engine.last_stamp();
+        for (entry, hlc) in new.entries.iter().zip(infer_timestamps(&new.entries, last)) {
+            self.record(RunEvent::WriteStamped {
+                node: process.0,
                 replica: origin.replica.0,
                 incarnation: origin.incarnation,
                 partition: entry.key.partition(count).0,
@@ -117,24 +122,24 @@ impl World {
             });
         }
         if new.skipped {
-            self.handle(at, Event::CommitsSkipped);
+            self.handle_replication_event(process, Event::CommitsSkipped);
         }
-        self.handle(at, Event::Committed(new.entries));
-        if let Some(run) = self.running(at) {
-            run.buffered_bytes_max = run.buffered_bytes_max.max(run.buffered_bytes());
+        self.handle_replication_event(process, Event::Committed(new.entries));
+        if let Some(running) = self.running_node(process) {
+            running.buffered_bytes_max = running.buffered_bytes_max.max(running.largest_peer_buffer_bytes());
         }
     }
 
     /// Schedules the next tick of a node's replication core, at the time that the core requests. Each tick
     /// schedules the next one.
-    pub(super) fn tick_later(&mut self, at: (NodeId, u64)) {
+    pub(super) fn schedule_core_tick(&mut self, process: (NodeId, u64)) {
         let now = self.time.elapsed();
-        let Some(run) = self.running(at) else { return };
-        let wait = run.core.wake_at().saturating_sub(now).max(Duration::from_millis(1));
+        let Some(running) = self.running_node(process) else { return };
+        let wait = running.replication_core.wake_at().saturating_sub(now).max(Duration::from_millis(1));
         let wait_us = u64::try_from(wait.as_micros()).unwrap_or(u64::MAX);
-        self.after_us_at(at, wait_us, move |world| {
-            world.handle(at, Event::Tick);
-            world.tick_later(at);
+        self.schedule_on_node(process, wait_us, move |world| {
+            world.handle_replication_event(process, Event::Tick);
+            world.schedule_core_tick(process);
         });
     }
 }
@@ -143,13 +148,13 @@ impl World {
 ///
 /// A fragment that only touches a session or changes a counter contains no timestamp. It is assigned the next
 /// entry's timestamp minus one, or `last` if it is the final entry.
-fn stamps(entries: &[Arc<LogEntry>], last: u64) -> Vec<u64> {
+fn infer_timestamps(entries: &[Arc<LogEntry>], last: u64) -> Vec<u64> {
     let mut next = last + 1;
     let mut stamps: Vec<u64> = entries
         .iter()
         .rev()
         .map(|entry| {
-            next = own_stamp(entry).unwrap_or(next - 1);
+            next = embedded_timestamp(entry).unwrap_or(next - 1);
             next
         })
         .collect();
@@ -158,9 +163,9 @@ fn stamps(entries: &[Arc<LogEntry>], last: u64) -> Vec<u64> {
 }
 
 /// Returns the timestamp of the entry's write, if its fragment contains one.
-fn own_stamp(entry: &LogEntry) -> Option<u64> {
+fn embedded_timestamp(entry: &LogEntry) -> Option<u64> {
     let fragment = Session::decode(&entry.fragment, &DecodeLimits::default()).ok()?;
-    if let Root::Revoked(revocation) = &fragment.root {
+    if let SessionState::Revoked(revocation) = &fragment.root {
         return Some(revocation.stamp.hlc);
     }
     if let Some(lapsed) = fragment.body().and_then(|body| body.lapsed) {

@@ -11,89 +11,95 @@ use parking_lot::Mutex;
 use sojourn_node::env::{Rng, SeedableRng, Spawn, StdRng};
 use tokio::task::AbortHandle;
 
-use crate::plan::Latency;
+use crate::plan::LatencyRange;
 
 /// The handles of finished tasks are pruned once the list has this many entries.
 const HANDLES_MAX: usize = 64;
 
 /// The latency model of a node's disk.
-pub(super) struct DiskTiming {
-    healthy: Latency,
-    slower_ms: AtomicU64,
-    was_slow: AtomicBool,
+pub(super) struct DiskLatency {
+    base_latency: LatencyRange,
+    extra_latency_ms: AtomicU64,
+    has_delayed_operation: AtomicBool,
     rng: Mutex<StdRng>,
 }
 
-impl DiskTiming {
-    pub(super) fn new(healthy: Latency, seed: u64) -> Self {
-        let (slower_ms, was_slow) = (AtomicU64::new(0), AtomicBool::new(false));
-        Self { healthy, slower_ms, was_slow, rng: Mutex::new(StdRng::seed_from_u64(seed)) }
+impl DiskLatency {
+    pub(super) fn new(base_latency: LatencyRange, seed: u64) -> Self {
+        let extra_latency_ms = AtomicU64::new(0);
+        let has_delayed_operation = AtomicBool::new(false);
+        Self {
+            base_latency,
+            extra_latency_ms,
+            has_delayed_operation,
+            rng: Mutex::new(StdRng::seed_from_u64(seed)),
+        }
     }
 
     /// Adds `extra_ms` milliseconds to every later disk operation.
-    pub(super) fn set_slower(&self, by_ms: u64) {
-        self.slower_ms.store(by_ms, Ordering::Relaxed);
-        self.was_slow.store(false, Ordering::Relaxed);
+    pub(super) fn set_extra_latency_ms(&self, extra_ms: u64) {
+        self.extra_latency_ms.store(extra_ms, Ordering::Relaxed);
+        self.has_delayed_operation.store(false, Ordering::Relaxed);
     }
 
     /// Returns whether any disk operation was delayed since the extra latency was set.
-    pub(super) fn was_slow(&self) -> bool {
-        self.was_slow.load(Ordering::Relaxed)
+    pub(super) fn has_delayed_operation(&self) -> bool {
+        self.has_delayed_operation.load(Ordering::Relaxed)
     }
 
-    fn draw(&self) -> Duration {
-        let us = self.rng.lock().random_range(self.healthy.us_min..=self.healthy.us_max);
-        let slower_ms = self.slower_ms.load(Ordering::Relaxed);
-        if slower_ms > 0 {
-            self.was_slow.store(true, Ordering::Relaxed);
+    fn sample_latency(&self) -> Duration {
+        let us = self.rng.lock().random_range(self.base_latency.us_min..=self.base_latency.us_max);
+        let extra_ms = self.extra_latency_ms.load(Ordering::Relaxed);
+        if extra_ms > 0 {
+            self.has_delayed_operation.store(true, Ordering::Relaxed);
         }
-        Duration::from_micros(us) + Duration::from_millis(slower_ms)
+        Duration::from_micros(us) + Duration::from_millis(extra_ms)
     }
 }
 
 #[derive(Default)]
-struct Fate {
-    paused: AtomicBool,
-    dead: AtomicBool,
-    waiting: Mutex<Vec<Waker>>,
+struct TaskGroupState {
+    is_paused: AtomicBool,
+    is_killed: AtomicBool,
+    paused_wakers: Mutex<Vec<Waker>>,
     handles: Mutex<Vec<AbortHandle>>,
 }
 
 /// Spawns the tasks of one node process, and pauses or kills them together.
 #[derive(Clone)]
-pub(super) struct Tasks {
-    fate: Arc<Fate>,
-    disk: Arc<DiskTiming>,
+pub(super) struct TaskGroup {
+    state: Arc<TaskGroupState>,
+    disk_latency: Arc<DiskLatency>,
 }
 
-impl Tasks {
-    pub(super) fn new(disk: Arc<DiskTiming>) -> Self {
-        Self { fate: Arc::default(), disk }
+impl TaskGroup {
+    pub(super) fn new(disk_latency: Arc<DiskLatency>) -> Self {
+        Self { state: Arc::default(), disk_latency }
     }
 
     /// Suspends all tasks until [`Self::resume`].
     pub(super) fn pause(&self) {
-        self.fate.paused.store(true, Ordering::Relaxed);
+        self.state.is_paused.store(true, Ordering::Relaxed);
     }
 
     pub(super) fn resume(&self) {
-        self.fate.paused.store(false, Ordering::Relaxed);
-        self.fate.waiting.lock().drain(..).for_each(Waker::wake);
+        self.state.is_paused.store(false, Ordering::Relaxed);
+        self.state.paused_wakers.lock().drain(..).for_each(Waker::wake);
     }
 
     /// Aborts all tasks, and prevents new ones from starting.
     pub(super) fn kill(&self) {
-        self.fate.dead.store(true, Ordering::Relaxed);
-        self.fate.handles.lock().drain(..).for_each(|handle| handle.abort());
+        self.state.is_killed.store(true, Ordering::Relaxed);
+        self.state.handles.lock().drain(..).for_each(|handle| handle.abort());
     }
 
     #[allow(clippy::disallowed_methods, reason = "this is the seam")]
-    pub(super) fn start(&self, task: Pin<Box<dyn Future<Output = ()> + Send>>) {
-        if self.fate.dead.load(Ordering::Relaxed) {
+    pub(super) fn spawn_task(&self, task: Pin<Box<dyn Future<Output = ()> + Send>>) {
+        if self.state.is_killed.load(Ordering::Relaxed) {
             return;
         }
-        let task = tokio::spawn(Fated { task: Some(task), fate: self.fate.clone() });
-        let mut handles = self.fate.handles.lock();
+        let task = tokio::spawn(GroupTask { task: Some(task), group: self.state.clone() });
+        let mut handles = self.state.handles.lock();
         if handles.len() >= HANDLES_MAX {
             handles.retain(|handle| !handle.is_finished());
         }
@@ -101,14 +107,14 @@ impl Tasks {
     }
 }
 
-impl Spawn for Tasks {
+impl Spawn for TaskGroup {
     fn spawn(&self, _name: &'static str, task: Pin<Box<dyn Future<Output = ()> + Send>>) {
-        self.start(task);
+        self.spawn_task(task);
     }
 
     fn blocking(&self, work: Box<dyn FnOnce() + Send>) {
-        let delay = self.disk.draw();
-        self.start(Box::pin(async move {
+        let delay = self.disk_latency.sample_latency();
+        self.spawn_task(Box::pin(async move {
             tokio::time::sleep(delay).await;
             work();
         }));
@@ -116,19 +122,19 @@ impl Spawn for Tasks {
 }
 
 /// A task that is suspended while its group is paused, and dropped when its group is killed.
-struct Fated {
+struct GroupTask {
     task: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
-    fate: Arc<Fate>,
+    group: Arc<TaskGroupState>,
 }
 
-impl Future for Fated {
+impl Future for GroupTask {
     type Output = ();
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
-        if self.fate.dead.load(Ordering::Relaxed) {
+        if self.group.is_killed.load(Ordering::Relaxed) {
             self.task = None;
-        } else if self.fate.paused.load(Ordering::Relaxed) {
-            self.fate.waiting.lock().push(context.waker().clone());
+        } else if self.group.is_paused.load(Ordering::Relaxed) {
+            self.group.paused_wakers.lock().push(context.waker().clone());
             return Poll::Pending;
         }
         self.task.as_mut().map_or(Poll::Ready(()), |task| task.as_mut().poll(context))

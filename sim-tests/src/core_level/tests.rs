@@ -2,18 +2,18 @@
 
 use super::*;
 use crate::plan::{
-    Action, Consistency, Cut, Durability, Fault, Latency, Level, NodeId, PLAN_VERSION, PlannedFault,
-    PlannedOperation, RegionShape, SessionId, Shape, Shows, Token,
+    Action, ClusterShape, Consistency, Durability, Fault, IdChoice, LatencyRange, Level, NodeId,
+    PLAN_VERSION, PartitionMode, PlannedFault, PlannedOperation, RegionShape, SessionId, TokenChoice,
 };
 
-fn shape() -> Shape {
+fn three_region_shape() -> ClusterShape {
     let region = |name: &str| RegionShape { name: name.into(), nodes: 3 };
-    Shape {
+    ClusterShape {
         regions: ["eu", "us", "ap"].map(region).to_vec(),
         replicas_per_region: 3,
         partition_count: 4,
-        lan: Latency { us_min: 100, us_max: 400 },
-        wan: Latency { us_min: 20_000, us_max: 60_000 },
+        lan: LatencyRange { us_min: 100, us_max: 400 },
+        wan: LatencyRange { us_min: 20_000, us_max: 60_000 },
         sessions: 6,
         clients: 6,
         idle_timeout_ms: 1_800_000,
@@ -28,7 +28,7 @@ fn shape() -> Shape {
         block_bytes_max: 4 << 10,
         cache_bytes_max: 16 << 20,
         buffer_bytes_max: 1 << 20,
-        sync_us: Latency { us_min: 200, us_max: 2_000 },
+        sync_us: LatencyRange { us_min: 200, us_max: 2_000 },
         snapshot_entries: None,
         transfer_chunk_bytes_max: None,
         sessions_max: None,
@@ -37,7 +37,7 @@ fn shape() -> Shape {
     }
 }
 
-fn operation(number: u64) -> PlannedOperation {
+fn planned_operation(number: u64) -> PlannedOperation {
     let actions = [
         Action::Set { field: 1 },
         Action::Read,
@@ -56,40 +56,40 @@ fn operation(number: u64) -> PlannedOperation {
         action: if is_create { Action::Create } else { actions[(number % 8) as usize] },
         consistency: if number.is_multiple_of(3) { Consistency::LocalQuorum } else { Consistency::LocalOne },
         durability: if number.is_multiple_of(2) { Durability::Synced } else { Durability::Buffered },
-        token: if number.is_multiple_of(5) { Token::Own } else { Token::None },
-        shows: Shows::Newest,
+        token: if number.is_multiple_of(5) { TokenChoice::Own } else { TokenChoice::None },
+        shows: IdChoice::Newest,
         repeated: number.is_multiple_of(7),
         timeout_ms: 2_000,
     }
 }
 
-fn plan(seed: u64) -> Plan {
+fn plan_with_faults(seed: u64) -> Plan {
     let fault = |at_ms, lasts_ms, fault| PlannedFault { at_ms, lasts_ms, fault };
     Plan {
         version: PLAN_VERSION,
         seed,
         level: Level::Core,
         scenario: None,
-        shape: shape(),
+        shape: three_region_shape(),
         chaos_ms: 13_000,
         converge_ms_max: 30_000,
-        operations: (0..60).map(operation).collect(),
+        operations: (0..60).map(planned_operation).collect(),
         faults: vec![
-            fault(2_000, 4_000, Fault::RegionCut { region: 1, cut: Cut::Drop }),
+            fault(2_000, 4_000, Fault::RegionCut { region: 1, cut: PartitionMode::Drop }),
             fault(4_000, 2_000, Fault::PowerLoss { node: NodeId(0), torn: true }),
             fault(7_000, 3_000, Fault::Pause { node: NodeId(5) }),
         ],
     }
 }
 
-fn outcome(plan: &Plan) -> Outcome {
+fn run_plan(plan: &Plan) -> RunOutcome {
     run(plan, Recorder::new(plan, false)).unwrap()
 }
 
 #[test]
-fn a_region_cut_a_power_loss_and_a_pause_break_nothing() {
-    let plan = plan(1);
-    let outcome = outcome(&plan);
+fn invariants_hold_under_region_partition_power_loss_and_pause() {
+    let plan = plan_with_faults(1);
+    let outcome = run_plan(&plan);
     assert_eq!(outcome.violation, None);
     assert!(outcome.counts.succeeded > 50, "{:?}", outcome.counts);
     assert!(outcome.faults.values().all(|observed| *observed), "{:?}", outcome.faults);
@@ -97,8 +97,10 @@ fn a_region_cut_a_power_loss_and_a_pause_break_nothing() {
 }
 
 #[test]
-fn a_seed_runs_in_one_way() {
-    let (one, again, other) = (outcome(&plan(1)), outcome(&plan(1)), outcome(&plan(2)));
+fn same_seed_produces_same_trace() {
+    let one = run_plan(&plan_with_faults(1));
+    let again = run_plan(&plan_with_faults(1));
+    let other = run_plan(&plan_with_faults(2));
     assert_eq!(one.trace_hash, again.trace_hash);
     assert_ne!(one.trace_hash, other.trace_hash);
 }

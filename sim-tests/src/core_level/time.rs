@@ -26,7 +26,7 @@ impl SimTime {
         u64::try_from(self.elapsed().as_micros()).unwrap_or(u64::MAX)
     }
 
-    pub(super) fn at(self, at_us: u64) -> Instant {
+    pub(super) fn instant_at(self, at_us: u64) -> Instant {
         self.start + Duration::from_micros(at_us)
     }
 }

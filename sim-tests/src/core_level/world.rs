@@ -12,47 +12,47 @@ use sojourn_node::env::{SeedableRng, StdRng};
 use tokio::sync::Notify;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::faults::Faults;
-use super::links::Conn;
-use super::membership::Raft;
-use super::network::Network;
+use super::faults::FaultTracker;
+use super::links::LinkConnection;
+use super::membership::SimRaft;
+use super::network::NetworkModel;
 use super::node::Machine;
 use super::observe::Observer;
-use super::operations::Sessions;
+use super::operations::ClientSessions;
 use super::time::SimTime;
 use crate::plan::{NodeId, Plan};
-use crate::record::{Happening, Recorder};
+use crate::record::{Recorder, RunEvent};
 
 /// A handle to the `World` that the simulation's tasks share.
-pub(super) type Sim = Arc<Mutex<World>>;
+pub(super) type SharedWorld = Arc<Mutex<World>>;
 
-type Act = Box<dyn FnOnce(&mut World) + Send>;
+type WorldAction = Box<dyn FnOnce(&mut World) + Send>;
 
 /// An action scheduled for a point in simulated time. `sequence` orders actions with the same time.
-struct Due {
+struct ScheduledAction {
     at_us: u64,
-    number: u64,
-    act: Act,
+    sequence: u64,
+    action: WorldAction,
 }
 
-impl PartialEq for Due {
+impl PartialEq for ScheduledAction {
     fn eq(&self, other: &Self) -> bool {
-        self.number == other.number
+        self.sequence == other.sequence
     }
 }
 
-impl Eq for Due {}
+impl Eq for ScheduledAction {}
 
-impl PartialOrd for Due {
+impl PartialOrd for ScheduledAction {
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
         Some(self.cmp(other))
     }
 }
 
-impl Ord for Due {
+impl Ord for ScheduledAction {
     /// Reverses the order, so that the max-heap pops the earliest action first.
     fn cmp(&self, other: &Self) -> Ordering {
-        (other.at_us, other.number).cmp(&(self.at_us, self.number))
+        (other.at_us, other.sequence).cmp(&(self.at_us, self.sequence))
     }
 }
 
@@ -62,59 +62,59 @@ pub(super) struct World {
     pub(super) time: SimTime,
     /// The source of the simulation's random choices, such as latencies and packet loss.
     pub(super) rng: StdRng,
-    pub(super) network: Network,
+    pub(super) network: NetworkModel,
     pub(super) nodes: Vec<Machine>,
-    pub(super) conns: BTreeMap<u64, Conn>,
-    pub(super) conns_opened: u64,
+    pub(super) connections: BTreeMap<u64, LinkConnection>,
+    pub(super) connections_opened: u64,
     /// The dialed peer and the dial time in microseconds, by connection ID.
     pub(super) dials: BTreeMap<u64, (sojourn_node::session::ReplicaId, u64)>,
-    pub(super) raft: Raft,
-    pub(super) sessions: Sessions,
-    pub(super) faults: Faults,
+    pub(super) raft: SimRaft,
+    pub(super) sessions: ClientSessions,
+    pub(super) faults: FaultTracker,
     pub(super) observer: Observer,
     /// Whether the comparison phase has begun. Idle sessions no longer lapse then.
-    pub(super) comparing: bool,
+    pub(super) is_comparing: bool,
     /// Whether the run has ended, which stops the event loop.
-    pub(super) over: bool,
-    me: Weak<Mutex<World>>,
+    pub(super) has_ended: bool,
+    weak_self: Weak<Mutex<World>>,
     recorder: Recorder,
-    due: BinaryHeap<Due>,
-    scheduled: u64,
-    wake: Arc<Notify>,
+    event_queue: BinaryHeap<ScheduledAction>,
+    scheduled_count: u64,
+    wake_event_loop: Arc<Notify>,
 }
 
 impl World {
     /// Creates a world that has no nodes yet.
-    pub(super) fn new(plan: &Plan, recorder: Recorder) -> Sim {
+    pub(super) fn new(plan: &Plan, recorder: Recorder) -> SharedWorld {
         let time = SimTime::start();
         let plan = Arc::new(plan.clone());
         Arc::new_cyclic(|me| {
             Mutex::new(Self {
                 time,
-                rng: StdRng::seed_from_u64(seed_of(&plan, "network")),
-                network: Network::new(&plan),
+                rng: StdRng::seed_from_u64(derive_seed(&plan, "network")),
+                network: NetworkModel::new(&plan),
                 nodes: Vec::new(),
-                conns: BTreeMap::new(),
-                conns_opened: 0,
+                connections: BTreeMap::new(),
+                connections_opened: 0,
                 dials: BTreeMap::new(),
-                raft: Raft::default(),
-                sessions: Sessions::new(&plan),
-                faults: Faults::new(&plan),
+                raft: SimRaft::default(),
+                sessions: ClientSessions::new(&plan),
+                faults: FaultTracker::new(&plan),
                 observer: Observer::default(),
-                comparing: false,
-                over: false,
-                me: me.clone(),
+                is_comparing: false,
+                has_ended: false,
+                weak_self: me.clone(),
                 recorder,
-                due: BinaryHeap::new(),
-                scheduled: 0,
-                wake: Arc::default(),
+                event_queue: BinaryHeap::new(),
+                scheduled_count: 0,
+                wake_event_loop: Arc::default(),
                 plan,
             })
         })
     }
 
-    pub(super) fn weak(&self) -> Weak<Mutex<World>> {
-        self.me.clone()
+    pub(super) fn weak_handle(&self) -> Weak<Mutex<World>> {
+        self.weak_self.clone()
     }
 
     pub(super) fn now_us(&self) -> u64 {
@@ -122,9 +122,9 @@ impl World {
     }
 
     /// Records an event, and ends the run if an invariant is violated.
-    pub(super) fn record(&mut self, happening: Happening) {
-        if !self.recorder.record(self.time.now_us(), happening) {
-            self.end();
+    pub(super) fn record(&mut self, event: RunEvent) {
+        if !self.recorder.record(self.time.now_us(), event) {
+            self.end_run();
         }
     }
 
@@ -134,40 +134,50 @@ impl World {
     }
 
     /// Ends the run and stops the event loop.
-    pub(super) fn end(&mut self) {
-        self.over = true;
-        self.wake.notify_one();
+    pub(super) fn end_run(&mut self) {
+        self.has_ended = true;
+        self.wake_event_loop.notify_one();
     }
 
     /// Schedules `action` to run after `delay_us` microseconds.
-    pub(super) fn after_us(&mut self, delay_us: u64, act: impl FnOnce(&mut World) + Send + 'static) {
-        self.at_us(self.time.now_us() + delay_us, act);
+    pub(super) fn schedule_after_us(
+        &mut self,
+        delay_us: u64,
+        action: impl FnOnce(&mut World) + Send + 'static,
+    ) {
+        self.schedule_at_us(self.time.now_us() + delay_us, action);
     }
 
     /// Schedules `action` to run at the simulated time `at_us`.
-    pub(super) fn at_us(&mut self, at_us: u64, act: impl FnOnce(&mut World) + Send + 'static) {
-        self.scheduled += 1;
+    pub(super) fn schedule_at_us(&mut self, at_us: u64, act: impl FnOnce(&mut World) + Send + 'static) {
+        self.scheduled_count += 1;
         // The event loop sleeps until the earliest action, so wake it if this action is earlier.
-        if self.due.peek().is_none_or(|first| at_us < first.at_us) {
-            self.wake.notify_one();
+        if self.event_queue.peek().is_none_or(|first| at_us < first.at_us) {
+            self.wake_event_loop.notify_one();
         }
-        self.due.push(Due { at_us, number: self.scheduled, act: Box::new(act) });
+        self.event_queue.push(ScheduledAction {
+            at_us,
+            sequence: self.scheduled_count,
+            action: Box::new(act),
+        });
     }
 
     /// Schedules `action` on a node after `delay_us` microseconds. The action is dropped if the process has
     /// stopped by then. A paused node runs it when it resumes.
-    pub(super) fn after_us_at(
+    pub(super) fn schedule_on_node(
         &mut self,
-        (node, life): (NodeId, u64),
+        (node, generation): (NodeId, u64),
         delay_us: u64,
-        act: impl FnOnce(&mut World) + Send + 'static,
+        action: impl FnOnce(&mut World) + Send + 'static,
     ) {
-        self.after_us(delay_us, move |world| {
-            let Some(machine) = world.machine(node).filter(|machine| machine.life == life) else { return };
-            if machine.paused {
-                machine.deferred.push(Box::new(act));
+        self.schedule_after_us(delay_us, move |world| {
+            let Some(machine) = world.machine(node).filter(|machine| machine.generation == generation) else {
+                return;
+            };
+            if machine.is_paused {
+                machine.deferred_actions.push(Box::new(action));
             } else {
-                act(world);
+                action(world);
             }
         });
     }
@@ -177,23 +187,25 @@ impl World {
     ///
     /// `work` must not lock the world, because the caller holds the lock during the first poll. `on_done` may
     /// use the world.
-    pub(super) fn run_at<T: Send + 'static>(
+    pub(super) fn run_on_node<T: Send + 'static>(
         &mut self,
-        (node, life): (NodeId, u64),
+        (node, generation): (NodeId, u64),
         work: impl Future<Output = T> + Send + 'static,
-        done: impl FnOnce(&mut World, T) + Send + 'static,
+        on_done: impl FnOnce(&mut World, T) + Send + 'static,
     ) {
         let mut work = Box::pin(work);
         let first = work.as_mut().poll(&mut Context::from_waker(Waker::noop()));
         if let Poll::Ready(outcome) = first {
-            return done(self, outcome);
+            return on_done(self, outcome);
         }
-        let me = self.me.clone();
-        let Some(machine) = self.machine(node).filter(|machine| machine.life == life) else { return };
-        machine.tasks.start(Box::pin(async move {
+        let weak_world = self.weak_self.clone();
+        let Some(machine) = self.machine(node).filter(|machine| machine.generation == generation) else {
+            return;
+        };
+        machine.tasks.spawn_task(Box::pin(async move {
             let outcome = work.await;
-            if let Some(sim) = me.upgrade() {
-                done(&mut sim.lock(), outcome);
+            if let Some(sim) = weak_world.upgrade() {
+                on_done(&mut sim.lock(), outcome);
             }
         }));
     }
@@ -203,17 +215,17 @@ impl World {
     }
 
     /// Runs all actions that are due. Returns the time of the next action, if there is one.
-    fn act(&mut self) -> Option<u64> {
+    fn run_due_actions(&mut self) -> Option<u64> {
         // The runtime's clock is paused, so time cannot advance during this loop.
         let now_us = self.time.now_us();
-        while !self.over
-            && let Some(first) = self.due.peek()
+        while !self.has_ended
+            && let Some(first) = self.event_queue.peek()
         {
             if first.at_us > now_us {
                 return Some(first.at_us);
             }
-            if let Some(due) = self.due.pop() {
-                (due.act)(self);
+            if let Some(scheduled) = self.event_queue.pop() {
+                (scheduled.action)(self);
             }
         }
         None
@@ -221,22 +233,22 @@ impl World {
 
     /// Drops all nodes and pending actions. Returns the recorder and the elapsed simulated time in
     /// microseconds.
-    pub(super) fn finish(&mut self, blank: Recorder) -> (Recorder, u64) {
-        self.due.clear();
+    pub(super) fn finish(&mut self, placeholder: Recorder) -> (Recorder, u64) {
+        self.event_queue.clear();
         self.nodes.clear();
-        (std::mem::replace(&mut self.recorder, blank), self.time.now_us())
+        (std::mem::replace(&mut self.recorder, placeholder), self.time.now_us())
     }
 }
 
 /// Runs scheduled actions and advances simulated time until the run ends.
-pub(super) async fn run(sim: &Sim) {
+pub(super) async fn run_event_loop(sim: &SharedWorld) {
     let (time, wake) = {
         let world = sim.lock();
-        (world.time, world.wake.clone())
+        (world.time, world.wake_event_loop.clone())
     };
     loop {
-        let next = sim.lock().act();
-        if sim.lock().over {
+        let next = sim.lock().run_due_actions();
+        if sim.lock().has_ended {
             return;
         }
         let Some(next_us) = next else {
@@ -248,13 +260,13 @@ pub(super) async fn run(sim: &Sim) {
         tokio::select! {
             biased;
             () = wake.notified() => {}
-            () = tokio::time::sleep_until(time.at(next_us)) => {}
+            () = tokio::time::sleep_until(time.instant_at(next_us)) => {}
         }
     }
 }
 
 /// Derives an independent seed for the purpose `label`, so that random draws for one purpose do not affect
 /// another.
-pub(super) fn seed_of(plan: &Plan, label: &str) -> u64 {
+pub(super) fn derive_seed(plan: &Plan, label: &str) -> u64 {
     xxh3_64_with_seed(label.as_bytes(), plan.seed)
 }

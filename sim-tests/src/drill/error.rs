@@ -2,7 +2,7 @@
 
 /// A problem in a drill file, and its location.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{}{detail}", place(*line))]
+#[error("{}{detail}", line_prefix(*line))]
 pub struct DrillError {
     /// The line number, starting at 1, or `None` if the error applies to the whole file.
     pub line: Option<usize>,
@@ -10,28 +10,28 @@ pub struct DrillError {
     pub detail: String,
 }
 
-fn place(line: Option<usize>) -> String {
+fn line_prefix(line: Option<usize>) -> String {
     line.map(|line| format!("line {line}: ")).unwrap_or_default()
 }
 
 impl DrillError {
     /// Creates an error that applies to the whole file.
-    pub(super) fn whole(detail: impl Into<String>) -> Self {
+    pub(super) fn without_line(detail: impl Into<String>) -> Self {
         Self { line: None, detail: detail.into() }
     }
 
     /// Creates an error for the line of `text` that contains the byte `offset`.
-    pub(super) fn at(text: &str, offset: usize, detail: impl Into<String>) -> Self {
+    pub(super) fn at_offset(text: &str, offset: usize, detail: impl Into<String>) -> Self {
         let before = text.get(..offset).unwrap_or(text);
         Self { line: Some(1 + before.matches('\n').count()), detail: detail.into() }
     }
 
     /// Converts a TOML error to a one-line message, without the parser's multi-line source excerpt.
-    pub(super) fn of_toml(text: &str, error: &toml::de::Error) -> Self {
+    pub(super) fn from_toml(text: &str, error: &toml::de::Error) -> Self {
         let detail = error.message().replace('\n', " ");
         match error.span() {
-            Some(span) => Self::at(text, span.start, detail),
-            None => Self::whole(detail),
+            Some(span) => Self::at_offset(text, span.start, detail),
+            None => Self::without_line(detail),
         }
     }
 }

@@ -3,34 +3,36 @@
 use toml::Spanned;
 
 use super::error::DrillError;
-use super::fields::{FaultTable, Fields};
-use super::file::File;
-use crate::plan::{Fault, PlannedFault, expressible};
-use crate::prose::{Names, duration};
+use super::fields::{FaultFieldReader, FaultTable};
+use super::file::DrillFile;
+use crate::plan::{Fault, PlannedFault, supported_fault_classes};
+use crate::prose::{ClusterNames, format_duration_ms};
 
 /// The duration of a fault that has no `for` field.
-const LASTS_MS_DEFAULT: u64 = 10_000;
+const DURATION_MS_DEFAULT: u64 = 10_000;
 
 /// Parses all faults of a drill file. `text` is the file's source, which errors need for their line numbers.
-pub(super) fn read_all(text: &str, file: &File) -> Result<Vec<PlannedFault>, DrillError> {
-    let names = Names::new(&file.shape());
-    file.fault.iter().map(|table| read(text, file, table, &names)).collect()
+pub(super) fn parse_faults(text: &str, file: &DrillFile) -> Result<Vec<PlannedFault>, DrillError> {
+    let names = ClusterNames::new(&file.cluster_shape());
+    file.fault.iter().map(|table| parse_fault(text, file, table, &names)).collect()
 }
 
-fn read(
+fn parse_fault(
     text: &str,
-    file: &File,
+    file: &DrillFile,
     table: &Spanned<FaultTable>,
-    names: &Names,
+    names: &ClusterNames,
 ) -> Result<PlannedFault, DrillError> {
-    let mut fields = Fields::new(text, table, names);
-    let kinds: Vec<_> = expressible(file.level).map(|class| (class.kind(), class)).collect();
-    let class = fields.word("kind", kinds.iter().copied())?;
-    let at_ms = fields.time_ms("at", "a start time such as \"10s\"")?;
-    let lasts_ms = fields.time_ms_or("for", LASTS_MS_DEFAULT)?;
+    let mut fields = FaultFieldReader::new(text, table, names);
+    let kinds: Vec<_> = supported_fault_classes(file.level).map(|class| (class.kind(), class)).collect();
+    let class = fields.read_keyword("kind", kinds.iter().copied())?;
+    let at_ms = fields.read_duration_ms("at", "a start time such as \"10s\"")?;
+    let lasts_ms = fields.read_duration_ms_or("for", DURATION_MS_DEFAULT)?;
     if at_ms + lasts_ms >= file.lasts.0 {
-        let lasts = duration(file.lasts.0);
-        return Err(fields.error(format!("`at` plus `for` must be less than `lasts`, which is {lasts}")));
+        let drill_duration = format_duration_ms(file.lasts.0);
+        return Err(
+            fields.error(format!("`at` plus `for` must be less than `lasts`, which is {drill_duration}"))
+        );
     }
     let fault = Fault::of_class(class, &mut fields)?;
     fields.finish()?;

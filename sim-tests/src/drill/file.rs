@@ -3,15 +3,15 @@
 use serde::Deserialize;
 use toml::Spanned;
 
+use super::durations::{LatencySpec, Millis};
 use super::error::DrillError;
 use super::fields::FaultTable;
-use super::quantity::{Millis, Spread};
-use crate::plan::{Consistency, Durability, Latency, Level, RegionShape, Shape};
+use crate::plan::{ClusterShape, Consistency, Durability, LatencyRange, Level, RegionShape};
 
 /// The contents of a drill's TOML file.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct File {
+pub(super) struct DrillFile {
     #[serde(default = "name_default")]
     pub(super) name: String,
     #[serde(default = "level_default")]
@@ -24,15 +24,15 @@ pub(super) struct File {
     pub(super) converges_within: Millis,
     /// The file's `[[region]]` tables.
     #[serde(default)]
-    region: Vec<Region>,
+    region: Vec<RegionConfig>,
     replicas_per_region: Option<u32>,
     #[serde(default)]
     latency: LinkLatency,
     /// The session timeouts, from the `[session]` table.
     #[serde(default)]
-    session: Policy,
+    session: SessionTimeouts,
     #[serde(default)]
-    pub(super) workload: Workload,
+    pub(super) workload: WorkloadConfig,
     /// The file's unparsed `[[fault]]` tables.
     #[serde(default)]
     pub(super) fault: Vec<Spanned<FaultTable>>,
@@ -40,7 +40,7 @@ pub(super) struct File {
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Region {
+struct RegionConfig {
     name: String,
     /// The number of nodes in the region.
     nodes: u16,
@@ -49,13 +49,13 @@ struct Region {
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 struct LinkLatency {
-    within_region: Spread,
-    between_regions: Spread,
+    within_region: LatencySpec,
+    between_regions: LatencySpec,
 }
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, default)]
-struct Policy {
+struct SessionTimeouts {
     idle_timeout: Millis,
     absolute_timeout: Millis,
 }
@@ -63,7 +63,7 @@ struct Policy {
 /// The `[workload]` table, which describes the simulated users' requests.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, default)]
-pub(super) struct Workload {
+pub(super) struct WorkloadConfig {
     /// The number of clients, which are spread evenly over the regions.
     pub(super) clients: u16,
     /// The number of users, each of whom has one session at a time.
@@ -76,13 +76,13 @@ pub(super) struct Workload {
     pub(super) durability: Durability,
     /// The timeout of each request.
     pub(super) call_timeout: Millis,
-    pub(super) mix: Mix,
+    pub(super) mix: ActionWeights,
 }
 
 /// The relative weight of each kind of request in the workload.
 #[derive(Clone, Copy, Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
-pub(super) struct Mix {
+pub(super) struct ActionWeights {
     pub(super) read: u32,
     /// The weight of requests that set an attribute.
     pub(super) set: u32,
@@ -100,19 +100,19 @@ pub(super) struct Mix {
 impl Default for LinkLatency {
     fn default() -> Self {
         Self {
-            within_region: Spread(Latency { us_min: 200, us_max: 500 }),
-            between_regions: Spread(Latency { us_min: 40_000, us_max: 50_000 }),
+            within_region: LatencySpec(LatencyRange { us_min: 200, us_max: 500 }),
+            between_regions: LatencySpec(LatencyRange { us_min: 40_000, us_max: 50_000 }),
         }
     }
 }
 
-impl Default for Policy {
+impl Default for SessionTimeouts {
     fn default() -> Self {
         Self { idle_timeout: Millis(30 * 60_000), absolute_timeout: Millis(12 * 3_600_000) }
     }
 }
 
-impl Default for Workload {
+impl Default for WorkloadConfig {
     fn default() -> Self {
         Self {
             clients: 6,
@@ -122,7 +122,14 @@ impl Default for Workload {
             consistency: Consistency::LocalOne,
             durability: Durability::Synced,
             call_timeout: Millis(3_000),
-            mix: Mix { read: 70, set: 15, touch: 10, login: 3, revoke: 2, ..Mix::default() },
+            mix: ActionWeights {
+                read: 70,
+                set: 15,
+                touch: 10,
+                login: 3,
+                revoke: 2,
+                ..ActionWeights::default()
+            },
         }
     }
 }
@@ -139,42 +146,49 @@ fn lasts_default() -> Millis {
     Millis(60_000)
 }
 
-fn check(holds: bool, detail: &str) -> Result<(), DrillError> {
-    if holds { Ok(()) } else { Err(DrillError::whole(detail)) }
+fn ensure(condition: bool, detail: &str) -> Result<(), DrillError> {
+    if condition { Ok(()) } else { Err(DrillError::without_line(detail)) }
 }
 
-impl File {
+impl DrillFile {
     /// Checks that the regions, durations, timeouts and workload are within their allowed ranges.
     pub(super) fn validate(&self) -> Result<(), DrillError> {
         let names: Vec<&str> = self.region.iter().map(|region| region.name.as_str()).collect();
-        check(
+        ensure(
             !names.is_empty(),
             "the drill has no regions; add at least one [[region]] with `name` and `nodes`",
         )?;
-        check(names.len() <= 16, "at most 16 regions are allowed")?;
+        ensure(names.len() <= 16, "at most 16 regions are allowed")?;
         for (index, region) in self.region.iter().enumerate() {
-            let said = format!("region {:?}", region.name);
-            check(!region.name.is_empty(), "a region's `name` must not be empty")?;
-            check(!names[..index].contains(&region.name.as_str()), &format!("{said} is defined twice"))?;
-            check((1..=32).contains(&region.nodes), &format!("{said}: `nodes` must be from 1 to 32"))?;
+            let region_label = format!("region {:?}", region.name);
+            ensure(!region.name.is_empty(), "a region's `name` must not be empty")?;
+            ensure(
+                !names[..index].contains(&region.name.as_str()),
+                &format!("{region_label} is defined twice"),
+            )?;
+            ensure(
+                (1..=32).contains(&region.nodes),
+                &format!("{region_label}: `nodes` must be from 1 to 32"),
+            )?;
         }
-        check((1_000..=86_400_000).contains(&self.lasts.0), "`lasts` must be from 1s to 24h")?;
-        check(self.converges_within.0 > 0, "`converges_within` must be positive")?;
+        ensure((1_000..=86_400_000).contains(&self.lasts.0), "`lasts` must be from 1s to 24h")?;
+        ensure(self.converges_within.0 > 0, "`converges_within` must be positive")?;
         let replicas = self.replicas_per_region.unwrap_or(1);
-        check((1..=16).contains(&replicas), "`replicas_per_region` must be from 1 to 16")?;
-        let (idle_ms, absolute_ms) = (self.session.idle_timeout.0, self.session.absolute_timeout.0);
-        check(idle_ms >= 1_000, "`session.idle_timeout` must be at least 1s")?;
-        check(idle_ms <= absolute_ms, "`session.idle_timeout` must not exceed `absolute_timeout`")?;
+        ensure((1..=16).contains(&replicas), "`replicas_per_region` must be from 1 to 16")?;
+        let idle_ms = self.session.idle_timeout.0;
+        let absolute_ms = self.session.absolute_timeout.0;
+        ensure(idle_ms >= 1_000, "`session.idle_timeout` must be at least 1s")?;
+        ensure(idle_ms <= absolute_ms, "`session.idle_timeout` must not exceed `absolute_timeout`")?;
         self.workload.validate(self.lasts.0)
     }
 
     /// Builds the cluster's shape. The session count starts at zero, and grows as the workload is generated.
-    pub(super) fn shape(&self) -> Shape {
+    pub(super) fn cluster_shape(&self) -> ClusterShape {
         let largest = self.region.iter().map(|region| u32::from(region.nodes)).max().unwrap_or(1);
         let regions =
             self.region.iter().map(|region| RegionShape { name: region.name.clone(), nodes: region.nodes });
         let nodes: u16 = self.region.iter().map(|region| region.nodes).sum();
-        Shape {
+        ClusterShape {
             regions: regions.collect(),
             replicas_per_region: self.replicas_per_region.unwrap_or(3).min(largest),
             partition_count: 8,
@@ -194,7 +208,7 @@ impl File {
             block_bytes_max: 64 << 10,
             cache_bytes_max: 256 << 20,
             buffer_bytes_max: 16 << 20,
-            sync_us: Latency { us_min: 200, us_max: 2_000 },
+            sync_us: LatencyRange { us_min: 200, us_max: 2_000 },
             snapshot_entries: None,
             transfer_chunk_bytes_max: None,
             sessions_max: None,
@@ -204,30 +218,33 @@ impl File {
     }
 }
 
-impl Workload {
+impl WorkloadConfig {
     fn validate(&self, lasts_ms: u64) -> Result<(), DrillError> {
-        check((1..=1_000).contains(&self.clients), "`workload.clients` must be from 1 to 1000")?;
-        check((1..=10_000).contains(&self.sessions), "`workload.sessions` must be from 1 to 10000")?;
+        ensure((1..=1_000).contains(&self.clients), "`workload.clients` must be from 1 to 1000")?;
+        ensure((1..=10_000).contains(&self.sessions), "`workload.sessions` must be from 1 to 10000")?;
         let rate = self.calls_per_second;
-        check(
+        ensure(
             rate > 0.0 && rate <= 10_000.0,
             "`workload.calls_per_second` must be greater than 0 and at most 10000",
         )?;
-        let calls = rate * lasts_ms as f64 / 1e3;
-        check(calls <= 1e6, "`workload.calls_per_second` times `lasts` must not exceed 1,000,000 requests")?;
-        check(self.roaming_percent <= 100, "`workload.roaming_percent` must be from 0 to 100")?;
-        check(self.call_timeout.0 > 0, "`workload.call_timeout` must be positive")?;
-        check(
-            self.mix.shares().iter().any(|share| *share > 0),
+        let request_count = rate * lasts_ms as f64 / 1e3;
+        ensure(
+            request_count <= 1e6,
+            "`workload.calls_per_second` times `lasts` must not exceed 1,000,000 requests",
+        )?;
+        ensure(self.roaming_percent <= 100, "`workload.roaming_percent` must be from 0 to 100")?;
+        ensure(self.call_timeout.0 > 0, "`workload.call_timeout` must be positive")?;
+        ensure(
+            self.mix.to_array().iter().any(|share| *share > 0),
             "at least one weight in `workload.mix` must be greater than 0",
         )
     }
 }
 
-impl Mix {
+impl ActionWeights {
     /// Returns the weights in the order in which the fields are declared.
-    pub(super) fn shares(&self) -> [u32; 9] {
-        let Self { read, set, remove, add, add_member, remove_member, login, touch, revoke } = *self;
+    pub(super) fn to_array(self) -> [u32; 9] {
+        let Self { read, set, remove, add, add_member, remove_member, login, touch, revoke } = self;
         [read, set, remove, add, add_member, remove_member, login, touch, revoke]
     }
 }

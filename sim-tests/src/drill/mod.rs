@@ -1,26 +1,26 @@
 //! Drills: simulations whose cluster, session policy, workload and faults a user describes in a TOML file.
 
+mod durations;
 mod error;
 mod fault;
 mod fields;
 mod file;
 mod probes;
-mod quantity;
 mod verdict;
 mod workload;
 
 pub use error::DrillError;
 pub(crate) use probes::is_probe_client;
-pub use verdict::{Calls, Verdict};
+pub use verdict::{RequestStats, Verdict};
 
-use self::file::File;
-use crate::places;
+use self::file::DrillFile;
 use crate::plan::{Level, PLAN_VERSION, Plan, PlannedFault};
+use crate::plan_validation;
 
 /// A parsed and validated drill, from which plans can be generated.
 #[derive(Debug)]
 pub struct Drill {
-    file: File,
+    file: DrillFile,
     faults: Vec<PlannedFault>,
 }
 
@@ -30,12 +30,13 @@ impl Drill {
     /// # Errors
     /// Returns a [`DrillError`] with the problem, the allowed values, and the line number if there is one.
     pub fn parse(text: &str) -> Result<Self, DrillError> {
-        let file: File = toml::from_str(text).map_err(|error| DrillError::of_toml(text, &error))?;
+        let file: DrillFile = toml::from_str(text).map_err(|error| DrillError::from_toml(text, &error))?;
         file.validate()?;
-        let mut faults = fault::read_all(text, &file)?;
+        let mut faults = fault::parse_faults(text, &file)?;
         faults.sort_by_key(|planned| planned.at_ms);
         let drill = Self { file, faults };
-        places::validate(&drill.plan(0)).map_err(|error| DrillError::whole(error.to_string()))?;
+        plan_validation::validate(&drill.plan(0))
+            .map_err(|error| DrillError::without_line(error.to_string()))?;
         Ok(drill)
     }
 
@@ -55,9 +56,9 @@ impl Drill {
     /// cluster and the faults are the same for every seed.
     #[must_use]
     pub fn plan(&self, seed: u64) -> Plan {
-        let mut shape = self.file.shape();
-        let mut operations = workload::draw(seed, &self.file, &mut shape);
-        operations.extend(probes::plan(&self.file, &self.faults, &mut shape));
+        let mut shape = self.file.cluster_shape();
+        let mut operations = workload::generate_workload(seed, &self.file, &mut shape);
+        operations.extend(probes::generate_probes(&self.file, &self.faults, &mut shape));
         operations.sort_by_key(|operation| operation.at_ms);
         Plan {
             version: PLAN_VERSION,

@@ -8,10 +8,10 @@ use sojourn_client::{Connection, Connector};
 
 use super::network::SimNetwork;
 
-type Connecting<'a> = Pin<Box<dyn Future<Output = io::Result<Box<dyn Connection>>> + Send + 'a>>;
+type ConnectFuture<'a> = Pin<Box<dyn Future<Output = io::Result<Box<dyn Connection>>> + Send + 'a>>;
 
 impl Connector for SimNetwork {
-    fn connect<'a>(&'a self, authority: &'a str) -> Connecting<'a> {
+    fn connect<'a>(&'a self, authority: &'a str) -> ConnectFuture<'a> {
         Box::pin(async move { Ok(Box::new(self.dial(authority).await?) as Box<dyn Connection>) })
     }
 }

@@ -8,82 +8,87 @@ use parking_lot::Mutex;
 use sojourn_node::env::{Rng, SeedableRng, StdRng};
 use sojourn_node::store::{Batch, Entry, Store, StoreError, Tree};
 
-use crate::plan::Latency;
+use crate::plan::LatencyRange;
 
 /// The latency model of a simulated disk.
-pub(crate) struct DiskSpeed {
-    healthy: Latency,
+pub(crate) struct DiskLatency {
+    base_latency: LatencyRange,
     rng: Mutex<StdRng>,
-    slower_ms: AtomicU64,
-    slow_calls: AtomicU64,
+    extra_latency_ms: AtomicU64,
+    delayed_operations: AtomicU64,
 }
 
-impl DiskSpeed {
-    pub(crate) fn new(healthy: Latency, seed: u64) -> Arc<Self> {
+impl DiskLatency {
+    pub(crate) fn new(base_latency: LatencyRange, seed: u64) -> Arc<Self> {
         let rng = Mutex::new(StdRng::seed_from_u64(seed));
-        Arc::new(Self { healthy, rng, slower_ms: AtomicU64::new(0), slow_calls: AtomicU64::new(0) })
+        Arc::new(Self {
+            base_latency,
+            rng,
+            extra_latency_ms: AtomicU64::new(0),
+            delayed_operations: AtomicU64::new(0),
+        })
     }
 
     /// Adds `extra_ms` milliseconds to every later disk operation.
-    pub(crate) fn set_slower_ms(&self, by_ms: u64) {
-        self.slower_ms.store(by_ms, Ordering::Relaxed);
-        self.slow_calls.store(0, Ordering::Relaxed);
+    pub(crate) fn set_extra_latency_ms(&self, extra_ms: u64) {
+        self.extra_latency_ms.store(extra_ms, Ordering::Relaxed);
+        self.delayed_operations.store(0, Ordering::Relaxed);
     }
 
     /// Returns the number of operations that were delayed since the extra latency was set.
-    pub(crate) fn slow_calls(&self) -> u64 {
-        self.slow_calls.load(Ordering::Relaxed)
+    pub(crate) fn delayed_operations(&self) -> u64 {
+        self.delayed_operations.load(Ordering::Relaxed)
     }
 
-    pub(super) fn draw(&self) -> Duration {
-        let slower_ms = self.slower_ms.load(Ordering::Relaxed);
-        if slower_ms > 0 {
-            self.slow_calls.fetch_add(1, Ordering::Relaxed);
+    pub(super) fn sample_latency(&self) -> Duration {
+        let extra_ms = self.extra_latency_ms.load(Ordering::Relaxed);
+        if extra_ms > 0 {
+            self.delayed_operations.fetch_add(1, Ordering::Relaxed);
         }
-        let Latency { us_min, us_max } = self.healthy;
-        let healthy_us = self.rng.lock().random_range(us_min..=us_max.max(us_min));
-        Duration::from_micros(healthy_us) + Duration::from_millis(slower_ms)
+        let LatencyRange { us_min, us_max } = self.base_latency;
+        let base_us = self.rng.lock().random_range(us_min..=us_max.max(us_min));
+        Duration::from_micros(base_us) + Duration::from_millis(extra_ms)
     }
 }
 
 /// A `Store` wrapper that counts failed operations.
-pub(crate) struct WatchedStore<S> {
+pub(crate) struct ErrorCountingStore<S> {
     pub(crate) inner: S,
-    pub(crate) refusals: Arc<AtomicU64>,
+    pub(crate) error_count: Arc<AtomicU64>,
 }
 
-impl<S> WatchedStore<S> {
-    fn watch<T>(&self, outcome: Result<T, StoreError>) -> Result<T, StoreError> {
+impl<S> ErrorCountingStore<S> {
+    fn count_error<T>(&self, outcome: Result<T, StoreError>) -> Result<T, StoreError> {
         if outcome.is_err() {
-            self.refusals.fetch_add(1, Ordering::Relaxed);
+            self.error_count.fetch_add(1, Ordering::Relaxed);
         }
         outcome
     }
 }
 
-impl<S: Store> Store for WatchedStore<S> {
+impl<S: Store> Store for ErrorCountingStore<S> {
     fn get(&self, tree: Tree, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
-        self.watch(self.inner.get(tree, key))
+        self.count_error(self.inner.get(tree, key))
     }
 
     fn apply(&self, batch: Batch) -> Result<(), StoreError> {
-        self.watch(self.inner.apply(batch))
+        self.count_error(self.inner.apply(batch))
     }
 
     fn scan(&self, tree: Tree, from: &[u8], to: &[u8], items_max: usize) -> Result<Vec<Entry>, StoreError> {
-        self.watch(self.inner.scan(tree, from, to, items_max))
+        self.count_error(self.inner.scan(tree, from, to, items_max))
     }
 
     fn last_before(&self, tree: Tree, to: &[u8]) -> Result<Option<Entry>, StoreError> {
-        self.watch(self.inner.last_before(tree, to))
+        self.count_error(self.inner.last_before(tree, to))
     }
 
     fn sync(&self) -> Result<(), StoreError> {
-        self.watch(self.inner.sync())
+        self.count_error(self.inner.sync())
     }
 
     fn sync_log(&self) -> Result<(), StoreError> {
-        self.watch(self.inner.sync_log())
+        self.count_error(self.inner.sync_log())
     }
 
     fn disk_bytes(&self) -> Result<u64, StoreError> {

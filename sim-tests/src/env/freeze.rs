@@ -8,35 +8,35 @@ use parking_lot::Mutex;
 /// Tracks whether a host is frozen, and which of its tasks to wake when it resumes.
 #[derive(Default)]
 pub(crate) struct Freezer {
-    frozen: AtomicBool,
-    waiting: Mutex<Vec<Waker>>,
-    held: AtomicBool,
+    is_frozen: AtomicBool,
+    wakers: Mutex<Vec<Waker>>,
+    has_blocked_task: AtomicBool,
 }
 
 impl Freezer {
     /// Freezes or resumes all tasks of the host.
-    pub(crate) fn set(&self, frozen: bool) {
-        self.frozen.store(frozen, Ordering::Relaxed);
+    pub(crate) fn set_frozen(&self, frozen: bool) {
+        self.is_frozen.store(frozen, Ordering::Relaxed);
         if frozen {
-            self.held.store(false, Ordering::Relaxed);
+            self.has_blocked_task.store(false, Ordering::Relaxed);
             return;
         }
-        for waiting in self.waiting.lock().drain(..) {
-            waiting.wake();
+        for waker in self.wakers.lock().drain(..) {
+            waker.wake();
         }
     }
 
     /// Returns whether any task tried to run since the host was last frozen.
-    pub(crate) fn held_something(&self) -> bool {
-        self.held.load(Ordering::Relaxed)
+    pub(crate) fn has_blocked_task(&self) -> bool {
+        self.has_blocked_task.load(Ordering::Relaxed)
     }
 
     /// Returns whether the host is frozen. If it is, `task` is woken when the host resumes.
-    pub(super) fn holds(&self, task: &Waker) -> bool {
-        let frozen = self.frozen.load(Ordering::Relaxed);
+    pub(super) fn park_if_frozen(&self, task: &Waker) -> bool {
+        let frozen = self.is_frozen.load(Ordering::Relaxed);
         if frozen {
-            self.held.store(true, Ordering::Relaxed);
-            self.waiting.lock().push(task.clone());
+            self.has_blocked_task.store(true, Ordering::Relaxed);
+            self.wakers.lock().push(task.clone());
         }
         frozen
     }

@@ -3,16 +3,16 @@
 mod clock;
 mod connector;
 mod disk;
+mod fault_layer;
 mod freeze;
 mod network;
 mod spawn;
 mod stream;
-mod wire;
 
 pub(crate) use clock::HostClock;
-pub(crate) use disk::{DiskSpeed, WatchedStore};
+pub(crate) use disk::{DiskLatency, ErrorCountingStore};
+pub(crate) use fault_layer::{DirectedLink, HostId, LinkEffect, NetworkFaultLayer};
 pub(crate) use freeze::Freezer;
 pub(crate) use network::SimNetwork;
 pub(crate) use spawn::{Freezable, SimSpawn};
 pub(crate) use stream::SimStream;
-pub(crate) use wire::{Effect, HostId, Way, Wire};

@@ -6,30 +6,36 @@ use async_trait::async_trait;
 use sojourn_node::env::{Connection, Endpoints, Listener, Network};
 use turmoil::net::{TcpListener, TcpStream};
 
+use super::fault_layer::NetworkFaultLayer;
 use super::stream::SimStream;
-use super::wire::Wire;
 
 /// A simulated host's interface to the network.
 #[derive(Clone)]
 pub(crate) struct SimNetwork {
-    pub(crate) wire: Wire,
+    pub(crate) fault_layer: NetworkFaultLayer,
     /// The name of the local host.
     pub(crate) host: String,
     /// Whether to dial a moved host at its new address, as a client does through service discovery.
-    pub(crate) follows: bool,
+    pub(crate) follows_moves: bool,
 }
 
 struct SimListener {
     inner: TcpListener,
-    wire: Wire,
+    fault_layer: NetworkFaultLayer,
 }
 
 impl SimNetwork {
     pub(crate) async fn dial(&self, authority: &str) -> io::Result<SimStream> {
         let peer = authority.rsplit_once(':').map_or(authority, |(host, _)| host);
-        self.wire.admit(turmoil::lookup(self.host.as_str()), turmoil::lookup(peer)).await;
-        let authority = if self.follows { self.wire.follow(authority) } else { authority.to_owned() };
-        SimStream::new(TcpStream::connect(authority).await?, self.wire.clone())
+        self.fault_layer
+            .wait_until_unblocked(turmoil::lookup(self.host.as_str()), turmoil::lookup(peer))
+            .await;
+        let authority = if self.follows_moves {
+            self.fault_layer.resolve_address(authority)
+        } else {
+            authority.to_owned()
+        };
+        SimStream::new(TcpStream::connect(authority).await?, self.fault_layer.clone())
     }
 }
 
@@ -38,7 +44,7 @@ impl Listener for SimListener {
     async fn accept(&mut self) -> io::Result<(Box<dyn Connection>, Endpoints)> {
         let (stream, peer) = self.inner.accept().await?;
         let endpoints = Endpoints { peer: peer.to_string(), local: stream.local_addr()?.to_string() };
-        Ok((Box::new(SimStream::new(stream, self.wire.clone())?), endpoints))
+        Ok((Box::new(SimStream::new(stream, self.fault_layer.clone())?), endpoints))
     }
 
     fn local_address(&self) -> io::Result<String> {
@@ -50,7 +56,7 @@ impl Listener for SimListener {
 impl Network for SimNetwork {
     async fn listen(&self, address: &str) -> io::Result<Box<dyn Listener>> {
         let inner = TcpListener::bind(address).await?;
-        Ok(Box::new(SimListener { inner, wire: self.wire.clone() }))
+        Ok(Box::new(SimListener { inner, fault_layer: self.fault_layer.clone() }))
     }
 
     async fn connect(&self, address: &str) -> io::Result<Box<dyn Connection>> {

@@ -8,13 +8,13 @@ use std::time::Duration;
 
 use sojourn_node::env::Spawn;
 
-use super::disk::DiskSpeed;
+use super::disk::DiskLatency;
 use super::freeze::Freezer;
 
 /// Spawns tasks that freeze and die with their host. Blocking work runs after a simulated disk latency.
 pub(crate) struct SimSpawn {
     pub(crate) freezer: Arc<Freezer>,
-    pub(crate) disk: Arc<DiskSpeed>,
+    pub(crate) disk_latency: Arc<DiskLatency>,
 }
 
 impl Spawn for SimSpawn {
@@ -24,7 +24,7 @@ impl Spawn for SimSpawn {
     }
 
     fn blocking(&self, work: Box<dyn FnOnce() + Send>) {
-        let wait = self.disk.draw();
+        let wait = self.disk_latency.sample_latency();
         self.spawn(
             "disk",
             Box::pin(async move {
@@ -48,7 +48,7 @@ impl<F: Future + Unpin> Future for Freezable<F> {
     type Output = F::Output;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<F::Output> {
-        if self.freezer.holds(context.waker()) {
+        if self.freezer.park_if_frozen(context.waker()) {
             return Poll::Pending;
         }
         Pin::new(&mut self.task).poll(context)

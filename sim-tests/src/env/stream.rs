@@ -11,7 +11,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Sleep, sleep};
 use turmoil::net::TcpStream;
 
-use super::wire::{Line, Wire};
+use super::fault_layer::{ConnectionEnd, NetworkFaultLayer};
 
 /// The maximum number of bytes to read from the underlying stream at a time.
 const READ_BYTES_MAX: usize = 16 << 10;
@@ -19,32 +19,35 @@ const READ_BYTES_MAX: usize = 16 << 10;
 /// A TCP stream whose data can be held back or delayed, and which a fault can reset.
 pub(crate) struct SimStream {
     inner: TcpStream,
-    wire: Wire,
-    line: Arc<Line>,
+    fault_layer: NetworkFaultLayer,
+    connection: Arc<ConnectionEnd>,
     /// Bytes read from `inner` but not yet returned to the caller.
-    arrived: BytesMut,
+    read_buffer: BytesMut,
     /// Delays the buffered bytes, to simulate the retransmission of a lost segment.
-    late: Option<Pin<Box<Sleep>>>,
+    retransmit_delay: Option<Pin<Box<Sleep>>>,
 }
 
 impl SimStream {
-    pub(super) fn new(inner: TcpStream, wire: Wire) -> io::Result<Self> {
-        let line = wire.open(inner.local_addr()?, inner.peer_addr()?);
-        Ok(Self { inner, wire, line, arrived: BytesMut::new(), late: None })
+    pub(super) fn new(inner: TcpStream, fault_layer: NetworkFaultLayer) -> io::Result<Self> {
+        let connection = fault_layer.register_connection(inner.local_addr()?, inner.peer_addr()?);
+        Ok(Self { inner, fault_layer, connection, read_buffer: BytesMut::new(), retransmit_delay: None })
     }
 
-    fn check(&self) -> io::Result<()> {
-        if self.line.is_broken() { Err(io::ErrorKind::ConnectionReset.into()) } else { Ok(()) }
+    fn check_not_reset(&self) -> io::Result<()> {
+        if self.connection.is_reset() { Err(io::ErrorKind::ConnectionReset.into()) } else { Ok(()) }
     }
 
     /// Reads from the underlying stream into `read_buffer`. The buffer stays empty at the end of the stream.
-    fn poll_arrive(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+    fn poll_fill_buffer(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let mut bytes = [0; READ_BYTES_MAX];
         let mut buffer = ReadBuf::new(&mut bytes);
         ready!(Pin::new(&mut self.inner).poll_read(context, &mut buffer))?;
-        self.arrived.extend_from_slice(buffer.filled());
-        if !self.arrived.is_empty() {
-            self.late = self.wire.read(&self.line, self.arrived.len()).map(|wait| Box::pin(sleep(wait)));
+        self.read_buffer.extend_from_slice(buffer.filled());
+        if !self.read_buffer.is_empty() {
+            self.retransmit_delay = self
+                .fault_layer
+                .on_read(&self.connection, self.read_buffer.len())
+                .map(|wait| Box::pin(sleep(wait)));
         }
         Poll::Ready(Ok(()))
     }
@@ -56,22 +59,22 @@ impl AsyncRead for SimStream {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        self.check()?;
+        self.check_not_reset()?;
         // Register the waker first, so that a reset or the end of a fault wakes this task.
-        self.line.wait(context.waker());
-        if self.wire.is_held((self.line.to, self.line.from)) {
+        self.connection.register_waker(context.waker());
+        if self.fault_layer.is_blocked((self.connection.peer_host, self.connection.local_host)) {
             return Poll::Pending;
         }
-        if self.arrived.is_empty() {
-            ready!(self.poll_arrive(context))?;
+        if self.read_buffer.is_empty() {
+            ready!(self.poll_fill_buffer(context))?;
         }
-        if let Some(late) = &mut self.late {
-            ready!(late.as_mut().poll(context));
-            self.late = None;
+        if let Some(delay) = &mut self.retransmit_delay {
+            ready!(delay.as_mut().poll(context));
+            self.retransmit_delay = None;
         }
-        let count = self.arrived.len().min(buffer.remaining());
-        buffer.put_slice(&self.arrived[..count]);
-        self.arrived.advance(count);
+        let count = self.read_buffer.len().min(buffer.remaining());
+        buffer.put_slice(&self.read_buffer[..count]);
+        self.read_buffer.advance(count);
         Poll::Ready(Ok(()))
     }
 }
@@ -82,26 +85,26 @@ impl AsyncWrite for SimStream {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        self.check()?;
-        self.line.wait(context.waker());
+        self.check_not_reset()?;
+        self.connection.register_waker(context.waker());
         let written = ready!(Pin::new(&mut self.inner).poll_write(context, bytes))?;
-        self.wire.wrote(&self.line, written);
+        self.fault_layer.on_write(&self.connection, written);
         Poll::Ready(Ok(written))
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.check()?;
+        self.check_not_reset()?;
         Pin::new(&mut self.inner).poll_flush(context)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.check()?;
+        self.check_not_reset()?;
         Pin::new(&mut self.inner).poll_shutdown(context)
     }
 }
 
 impl Drop for SimStream {
     fn drop(&mut self) {
-        self.wire.close(&self.line);
+        self.fault_layer.unregister_connection(&self.connection);
     }
 }

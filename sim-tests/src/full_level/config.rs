@@ -2,7 +2,7 @@
 
 use sojourn_node::config::Config;
 
-use super::certificates::{Authority, CLUSTER_ID};
+use super::certificates::{CLUSTER_ID, ClusterCa};
 use crate::plan::{Plan, has_redis_workload};
 use crate::run::RunError;
 
@@ -16,26 +16,27 @@ pub(super) const REDIS_PORT: u16 = 7100;
 pub(super) const REDIS_PASSWORD: &str = "correct-horse-battery";
 
 /// Returns the initial `host:port` address of the node called `name`.
-pub(super) fn address(name: &str) -> String {
+pub(super) fn node_address(name: &str) -> String {
     format!("{name}:{PORT}")
 }
 
 /// Builds the configuration of one node. `seeds` contains node names, not addresses.
 pub(super) fn node_config(
     plan: &Plan,
-    authority: &Authority,
+    authority: &ClusterCa,
     (name, region): (&str, &str),
-    founder: &str,
+    bootstrap_node: &str,
     seeds: &[String],
 ) -> Result<Config, RunError> {
     let shape = &plan.shape;
-    let failed = |error: &dyn std::fmt::Display| RunError(format!("cannot configure {name}: {error}"));
-    let tls = authority.node(name, region).map_err(|error| failed(&error))?;
-    let founds = shape.is_founder_alone && name == founder;
-    let seeds: Vec<String> = seeds.iter().filter(|_| !founds).map(|seed| address(seed)).collect();
-    let founding = match shape.is_founder_alone {
-        true => format!("bootstrap = {founds}"),
-        false => format!("founder = {founder:?}"),
+    let to_run_error = |error: &dyn std::fmt::Display| RunError(format!("cannot configure {name}: {error}"));
+    let tls = authority.issue_node_certificate(name, region).map_err(|error| to_run_error(&error))?;
+    let bootstraps_alone = shape.is_founder_alone && name == bootstrap_node;
+    let seeds: Vec<String> =
+        seeds.iter().filter(|_| !bootstraps_alone).map(|seed| node_address(seed)).collect();
+    let bootstrap_setting = match shape.is_founder_alone {
+        true => format!("bootstrap = {bootstraps_alone}"),
+        false => format!("founder = {bootstrap_node:?}"),
     };
     let text = format!(
         r#"
@@ -46,7 +47,7 @@ pub(super) fn node_config(
         listen = "0.0.0.0:{PORT}"
         advertise = "{address}"
         data_dir = "unused"
-        {founding}
+        {bootstrap_setting}
         seeds = {seeds:?}
         [tls]
         cert_file = {cert:?}
@@ -55,13 +56,13 @@ pub(super) fn node_config(
         [keys]
         cluster_key_file = {cluster_key:?}
         "#,
-        address = address(name),
+        address = node_address(name),
         cert = tls.cert_file,
         key = tls.key_file,
         ca = tls.ca_file,
-        cluster_key = authority.cluster_key(),
+        cluster_key = authority.cluster_key_file(),
     );
-    let mut config = Config::parse(&text).map_err(|error| failed(&error))?;
+    let mut config = Config::parse(&text).map_err(|error| to_run_error(&error))?;
     config.engine.sync_interval_ms = shape.sync_interval_ms;
     config.engine.checkpoint_interval_ms = shape.checkpoint_interval_ms;
     config.engine.sweep_interval_ms = shape.sweep_interval_ms;
@@ -88,12 +89,13 @@ pub(super) fn node_config(
     config.replication.in_flight_bytes_max = config.replication.in_flight_bytes_max.min(buffer_bytes_max);
     config.replication.batch_bytes_max =
         config.replication.batch_bytes_max.min(config.replication.in_flight_bytes_max);
-    config.access.grants_file = authority.grants().map_err(|error| failed(&error))?;
+    config.access.grants_file = authority.write_grants_file().map_err(|error| to_run_error(&error))?;
     if shape.redis_browsers > 0 || has_redis_workload(plan) {
         config.redis.listen = format!("0.0.0.0:{REDIS_PORT}");
         config.redis.tls = true;
-        config.redis.password_file = authority.redis_password().map_err(|error| failed(&error))?;
+        config.redis.password_file =
+            authority.write_redis_password_file().map_err(|error| to_run_error(&error))?;
     }
-    config.validate().map_err(|error| failed(&error))?;
+    config.validate().map_err(|error| to_run_error(&error))?;
     Ok(config)
 }

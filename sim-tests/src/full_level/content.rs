@@ -6,25 +6,25 @@ use sojourn_client::{Auth, Changes, Session, Value};
 use sojourn_proto::session::v1 as pb;
 use tonic::{Code, Status};
 
-use crate::plan::{Action, BORN, value_of};
-use crate::record::{Content, IdName, Shown};
+use crate::plan::{Action, INITIAL_ATTRIBUTE, value_written_by};
+use crate::record::{IdVersion, ObservedContent, ObservedState};
 
 /// The namespace of all planned sessions.
 pub(super) const NAMESPACE: &str = "sim";
-const COUNTER: &str = "n";
-const SET: &str = "s";
+const COUNTER_NAME: &str = "n";
+const SET_NAME: &str = "s";
 
 /// Returns the changes that an operation writes, or `None` if `action` does not change session content.
-pub(super) fn changes(action: Action, number: usize) -> Option<Changes> {
+pub(super) fn changes_for_action(action: Action, operation_index: usize) -> Option<Changes> {
     let changes = Changes::new();
     Some(match action {
-        Action::Set { field } => changes.set(format!("a{field}"), value_of(number)),
+        Action::Set { field } => changes.set(format!("a{field}"), value_written_by(operation_index)),
         Action::Remove { field } => changes.remove(format!("a{field}")),
-        Action::Add { amount } => changes.add(COUNTER, amount.into()),
-        Action::AddMember { member } => changes.add_member(SET, format!("m{member}").into_bytes()),
-        Action::RemoveMember { member } => changes.remove_member(SET, format!("m{member}").into_bytes()),
+        Action::Add { amount } => changes.add(COUNTER_NAME, amount.into()),
+        Action::AddMember { member } => changes.add_member(SET_NAME, format!("m{member}").into_bytes()),
+        Action::RemoveMember { member } => changes.remove_member(SET_NAME, format!("m{member}").into_bytes()),
         Action::Login { principal } => changes.auth(Auth::new(format!("p{principal}"))),
-        Action::Create => changes.set(BORN, value_of(number)),
+        Action::Create => changes.set(INITIAL_ATTRIBUTE, value_written_by(operation_index)),
         Action::LogOutEverywhere { .. }
         | Action::EndNamespace
         | Action::Touch
@@ -36,18 +36,18 @@ pub(super) fn changes(action: Action, number: usize) -> Option<Changes> {
 
 /// Returns the protobuf changes for an action on an attribute, a counter or a set. Returns `None` for all
 /// other actions.
-pub(super) fn wire_changes(action: Action, number: usize) -> Option<pb::Changes> {
+pub(super) fn proto_changes_for_action(action: Action, operation_index: usize) -> Option<pb::Changes> {
     let mut changes = pb::Changes::default();
-    let change = |add: Vec<bytes::Bytes>, remove| pb::SetChange { name: SET.to_owned(), add, remove };
+    let change = |add: Vec<bytes::Bytes>, remove| pb::SetChange { name: SET_NAME.to_owned(), add, remove };
     let name = |member: u8| bytes::Bytes::from(format!("m{member}"));
     match action {
         Action::Set { field } => {
-            let kind = Some(pb::value::Kind::Text(value_of(number)));
+            let kind = Some(pb::value::Kind::Text(value_written_by(operation_index)));
             changes.set_attributes = BTreeMap::from([(format!("a{field}"), pb::Value { kind })]);
         }
         Action::Remove { field } => changes.remove_attributes = vec![format!("a{field}")],
         Action::Add { amount } => {
-            changes.add_counters = BTreeMap::from([(COUNTER.to_owned(), amount.into())]);
+            changes.add_counters = BTreeMap::from([(COUNTER_NAME.to_owned(), amount.into())]);
         }
         Action::AddMember { member } => changes.change_sets = vec![change(vec![name(member)], Vec::new())],
         Action::RemoveMember { member } => changes.change_sets = vec![change(Vec::new(), vec![name(member)])],
@@ -58,13 +58,13 @@ pub(super) fn wire_changes(action: Action, number: usize) -> Option<pb::Changes>
 
 /// Converts a session from the client library to its observed content. `id` is the presented ID, or `None` if
 /// a rotation has replaced it.
-pub(super) fn content(session: &Session, id: Option<IdName>) -> Content {
-    let text = |(name, value): (&String, &Value)| (name.clone(), readable(value.as_bytes()));
-    let members = session.sets.get(SET).into_iter().flatten();
-    Content {
+pub(super) fn observed_content(session: &Session, id: Option<IdVersion>) -> ObservedContent {
+    let text = |(name, value): (&String, &Value)| (name.clone(), to_lossy_string(value.as_bytes()));
+    let members = session.sets.get(SET_NAME).into_iter().flatten();
+    ObservedContent {
         attributes: session.attributes.iter().map(text).collect(),
-        counter: session.counter(COUNTER),
-        members: members.map(|member| readable(member)).collect(),
+        counter: session.counter(COUNTER_NAME),
+        members: members.map(|member| to_lossy_string(member)).collect(),
         principal: session.principal().map(str::to_owned),
         id,
         absolute_deadline_ms: session.absolute_deadline_ms,
@@ -74,38 +74,41 @@ pub(super) fn content(session: &Session, id: Option<IdName>) -> Content {
 
 /// Converts the response to a `Get` with `id` to the observed session state. Returns `None` if the response
 /// reveals nothing about the session.
-pub(super) fn shown_by(answer: Result<pb::GetResponse, Status>, id: IdName) -> Option<Shown> {
-    match answer {
-        Ok(answer) => {
-            let id = Some(id).filter(|_| !answer.id_replaced);
-            answer.session.map(|session| Shown::Live(wire_content(session, id)))
+pub(super) fn observed_state(
+    response: Result<pb::GetResponse, Status>,
+    id: IdVersion,
+) -> Option<ObservedState> {
+    match response {
+        Ok(response) => {
+            let id = Some(id).filter(|_| !response.id_replaced);
+            response.session.map(|session| ObservedState::Live(observed_content_from_proto(session, id)))
         }
         Err(status) => match status.code() {
-            Code::NotFound => Some(Shown::Absent),
+            Code::NotFound => Some(ObservedState::Absent),
             Code::FailedPrecondition if status.message().contains("replaced by a rotation") => {
-                Some(Shown::Rotated)
+                Some(ObservedState::Rotated)
             }
-            Code::FailedPrecondition => Some(Shown::Revoked),
-            Code::Unavailable if status.message().contains("only a part") => Some(Shown::Partial),
+            Code::FailedPrecondition => Some(ObservedState::Revoked),
+            Code::Unavailable if status.message().contains("only a part") => Some(ObservedState::Partial),
             _ => None,
         },
     }
 }
 
-fn wire_content(session: pb::Session, id: Option<IdName>) -> Content {
+fn observed_content_from_proto(session: pb::Session, id: Option<IdVersion>) -> ObservedContent {
     let text = |(name, value): (String, pb::Value)| {
         let value = match value.kind {
             Some(pb::value::Kind::Text(text) | pb::value::Kind::Json(text)) => text,
-            Some(pb::value::Kind::Data(bytes)) => readable(&bytes),
+            Some(pb::value::Kind::Data(bytes)) => to_lossy_string(&bytes),
             None => String::new(),
         };
         (name, value)
     };
-    let members = session.sets.get(SET).map(|set| set.members.clone()).unwrap_or_default();
+    let members = session.sets.get(SET_NAME).map(|set| set.members.clone()).unwrap_or_default();
     let principal = session.auth.map(|auth| auth.principal).filter(|principal| !principal.is_empty());
-    Content {
-        counter: session.counters.get(COUNTER).copied().unwrap_or_default(),
-        members: members.iter().map(|member| readable(member)).collect(),
+    ObservedContent {
+        counter: session.counters.get(COUNTER_NAME).copied().unwrap_or_default(),
+        members: members.iter().map(|member| to_lossy_string(member)).collect(),
         principal,
         id,
         absolute_deadline_ms: session.absolute_deadline_ms,
@@ -114,6 +117,6 @@ fn wire_content(session: pb::Session, id: Option<IdName>) -> Content {
     }
 }
 
-fn readable(bytes: &[u8]) -> String {
+fn to_lossy_string(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }

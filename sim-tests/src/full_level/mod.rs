@@ -4,13 +4,13 @@
 //! disk. The clients of a region share one host. An additional host, which network partitions do not affect,
 //! observes every node and acts as the operator.
 
-mod board;
+mod blackboard;
 mod certificates;
 mod clients;
 mod config;
 mod content;
+mod direct_client;
 mod faults;
-mod insider;
 mod node;
 mod observer;
 mod phases;
@@ -20,14 +20,14 @@ use std::sync::Arc;
 
 use crate::interpose;
 use crate::plan::Plan;
-use crate::record::{Outcome, Recorder, Tale};
+use crate::record::{Recorder, RunOutcome, SharedRecorder};
 use crate::run::RunError;
 
 /// Runs a plan at the full level. The calling thread must not have used any randomness yet.
-pub(crate) fn run(plan: &Plan, recorder: Recorder) -> Result<Outcome, RunError> {
-    interpose::begin(plan.seed).map_err(RunError)?;
-    let tale = Tale::new(recorder);
-    let mut world = world::World::new(Arc::new(plan.clone()), tale.clone())?;
+pub(crate) fn run(plan: &Plan, recorder: Recorder) -> Result<RunOutcome, RunError> {
+    interpose::activate(plan.seed).map_err(RunError)?;
+    let shared_recorder = SharedRecorder::new(recorder);
+    let mut world = world::World::new(Arc::new(plan.clone()), shared_recorder.clone())?;
     phases::run(&mut world)?;
-    tale.finish().ok_or_else(|| RunError("the event recorder was already closed".into()))
+    shared_recorder.finish().ok_or_else(|| RunError("the event recorder was already closed".into()))
 }

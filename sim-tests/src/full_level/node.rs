@@ -8,25 +8,26 @@ use sojourn_node::config::Config;
 use sojourn_node::env::{Environment, SharedRng};
 use sojourn_node::run::RunError;
 use sojourn_node::security::ClusterKey;
-use sojourn_node::store::{SealedStore, SimDisk};
+use sojourn_node::store::{EncryptedStore, SimDisk};
 use tokio::sync::watch;
 
 use crate::env::{
-    DiskSpeed, Freezable, Freezer, HostClock, HostId, SimNetwork, SimSpawn, WatchedStore, Wire,
+    DiskLatency, ErrorCountingStore, Freezable, Freezer, HostClock, HostId, NetworkFaultLayer, SimNetwork,
+    SimSpawn,
 };
 use crate::plan::NodeId;
-use crate::record::{Happening, NodeState, Tale};
+use crate::record::{NodeState, RunEvent, SharedRecorder};
 
 /// The state of a node's process.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Life {
+pub(super) enum ProcessState {
     Running,
     /// The process shut down gracefully on request.
     Stopped,
     /// The process exited with this error.
     Failed(String),
     /// The host is powered off.
-    Off,
+    PoweredOff,
 }
 
 /// A simulated node's configuration, disk, clock and state, all of which persist across crashes.
@@ -39,21 +40,21 @@ pub(super) struct SimNode {
     /// The clock's offset from true time when no fault is active, in milliseconds.
     pub(super) planned_offset_ms: i64,
     pub(super) disk: Mutex<SimDisk>,
-    pub(super) disk_speed: Arc<DiskSpeed>,
+    pub(super) disk_latency: Arc<DiskLatency>,
     pub(super) freezer: Arc<Freezer>,
     /// The number of disk operations that have failed.
-    pub(super) refusals: Arc<AtomicU64>,
+    pub(super) disk_error_count: Arc<AtomicU64>,
     pub(super) config: Config,
     pub(super) seed: u64,
-    pub(super) starts: AtomicU32,
-    pub(super) life: Mutex<Life>,
+    pub(super) start_count: AtomicU32,
+    pub(super) process_state: Mutex<ProcessState>,
     pub(super) state: Mutex<NodeState>,
     /// When the simulator last noticed that the process had exited, in microseconds.
-    pub(super) failed_us: AtomicU64,
+    pub(super) exited_at_us: AtomicU64,
     /// Requests a graceful shutdown of every process whose start number is at most this value.
-    pub(super) stopped_starts: watch::Sender<u32>,
-    pub(super) tale: Tale,
-    pub(super) wire: Wire,
+    pub(super) shutdown_sender: watch::Sender<u32>,
+    pub(super) recorder: SharedRecorder,
+    pub(super) fault_layer: NetworkFaultLayer,
 }
 
 impl SimNode {
@@ -61,7 +62,7 @@ impl SimNode {
     pub(super) fn set_state(&self, state: NodeState) {
         let before = std::mem::replace(&mut *self.state.lock(), state);
         if before != state {
-            self.tale.tell(Happening::Node { node: self.id, state });
+            self.recorder.record(RunEvent::NodeStateChanged { node: self.id, state });
         }
     }
 
@@ -69,48 +70,49 @@ impl SimNode {
         *self.state.lock()
     }
 
-    pub(super) fn life(&self) -> Life {
-        self.life.lock().clone()
+    pub(super) fn process_state(&self) -> ProcessState {
+        self.process_state.lock().clone()
     }
 
     pub(super) fn is_running(&self) -> bool {
-        *self.life.lock() == Life::Running
+        *self.process_state.lock() == ProcessState::Running
     }
 
     /// Returns how many times the node has been started.
-    pub(super) fn starts(&self) -> u32 {
-        self.starts.load(Ordering::Relaxed)
+    pub(super) fn start_count(&self) -> u32 {
+        self.start_count.load(Ordering::Relaxed)
     }
 
     /// Asks the current process to shut down gracefully.
-    pub(super) fn stop(&self) {
-        self.stopped_starts.send_replace(self.starts());
+    pub(super) fn request_shutdown(&self) {
+        self.shutdown_sender.send_replace(self.start_count());
     }
 
     /// Runs the node's process once. This is the main future of the node's turmoil host.
     pub(super) async fn run(self: Arc<Self>) {
-        let start = self.starts.fetch_add(1, Ordering::Relaxed) + 1;
-        *self.life.lock() = Life::Running;
-        let node = Box::pin(self.clone().run_start(start));
-        let ended = Freezable { freezer: self.freezer.clone(), task: node }.await;
-        *self.life.lock() = match ended {
-            Ok(()) => Life::Stopped,
-            Err(error) => Life::Failed(error.to_string()),
+        let start_number = self.start_count.fetch_add(1, Ordering::Relaxed) + 1;
+        *self.process_state.lock() = ProcessState::Running;
+        let node = Box::pin(self.clone().run_process(start_number));
+        let exit_result = Freezable { freezer: self.freezer.clone(), task: node }.await;
+        *self.process_state.lock() = match exit_result {
+            Ok(()) => ProcessState::Stopped,
+            Err(error) => ProcessState::Failed(error.to_string()),
         };
-        // Never return. `World::step` notices the new process state, and stops the host's other tasks.
+        // Never return. `World::apply_event` notices the new process state, and stops the host's other tasks.
         std::future::pending::<()>().await;
     }
 
-    async fn run_start(self: Arc<Self>, start: u32) -> Result<(), RunError> {
-        let env = self.environment(start);
+    async fn run_process(self: Arc<Self>, start_number: u32) -> Result<(), RunError> {
+        let env = self.build_environment(start_number);
         let key = ClusterKey::read(&self.config.keys.cluster_key_file)?;
         let disk = self.disk.lock().clone();
-        let watched = Arc::new(WatchedStore { inner: disk.open(), refusals: self.refusals.clone() });
-        let store = Arc::new(SealedStore::open(watched, &key.at_rest_key(), &env.rng)?);
-        let mut stopped = self.stopped_starts.subscribe();
+        let counting_store =
+            Arc::new(ErrorCountingStore { inner: disk.open(), error_count: self.disk_error_count.clone() });
+        let store = Arc::new(EncryptedStore::open(counting_store, &key.at_rest_key(), &env.rng)?);
+        let mut stopped = self.shutdown_sender.subscribe();
         let shutdown = async move {
             // The wait cannot fail, because the node owns the sender.
-            let _ = stopped.wait_for(|stopped| *stopped >= start).await;
+            let _ = stopped.wait_for(|stopped| *stopped >= start_number).await;
         };
         sojourn_node::run::run(self.current_config(), env, store, shutdown).await
     }
@@ -120,24 +122,27 @@ impl SimNode {
     fn current_config(&self) -> Config {
         let mut config = self.config.clone();
         let node = &mut config.node;
-        let advertise = self.wire.follow(node.advertised());
+        let advertise = self.fault_layer.resolve_address(node.advertised());
         node.listen = advertise.replace(&self.name, "0.0.0.0");
         node.advertise = Some(advertise);
-        node.seeds = node.seeds.iter().map(|seed| self.wire.follow(seed)).collect();
+        node.seeds = node.seeds.iter().map(|seed| self.fault_layer.resolve_address(seed)).collect();
         config
     }
 
-    fn environment(&self, start: u32) -> Environment {
-        let seed = self.seed.wrapping_add(u64::from(start).wrapping_mul(0x9e37_79b9_7f4a_7c15));
+    fn build_environment(&self, start_number: u32) -> Environment {
+        let seed = self.seed.wrapping_add(u64::from(start_number).wrapping_mul(0x9e37_79b9_7f4a_7c15));
         Environment {
             clock: self.clock.clone(),
             rng: SharedRng::from_seed(seed),
             network: Arc::new(SimNetwork {
-                wire: self.wire.clone(),
+                fault_layer: self.fault_layer.clone(),
                 host: self.name.clone(),
-                follows: false,
+                follows_moves: false,
             }),
-            spawn: Arc::new(SimSpawn { freezer: self.freezer.clone(), disk: self.disk_speed.clone() }),
+            spawn: Arc::new(SimSpawn {
+                freezer: self.freezer.clone(),
+                disk_latency: self.disk_latency.clone(),
+            }),
         }
     }
 }

@@ -2,66 +2,66 @@
 
 use std::collections::BTreeMap;
 
-use super::board::{Report, Stage};
-use super::faults::Faults;
+use super::blackboard::{RunStage, StatusReport};
+use super::faults::FaultScheduler;
 use super::world::World;
 use crate::plan::has_redis_workload;
-use crate::record::{Happening, NodeState, Phase};
+use crate::record::{NodeState, Phase, RunEvent};
 use crate::run::RunError;
 
 /// How long the initial nodes may take to join, and the clients to connect.
-const START_MS_MAX: u64 = 120_000;
+const STARTUP_TIMEOUT_MS: u64 = 120_000;
 /// How long to wait for in-flight requests after the chaos phase.
-const LAST_CALLS_MS_MAX: u64 = 90_000;
+const CLIENT_FINISH_TIMEOUT_MS: u64 = 90_000;
 /// How long restarts and membership changes may take after the chaos phase.
-const HEAL_MS_MAX: u64 = 120_000;
-const LIVENESS_MS_MAX: u64 = 60_000;
-const COMPARISON_MS_MAX: u64 = 60_000;
+const HEAL_TIMEOUT_MS: u64 = 120_000;
+const LIVENESS_PHASE_TIMEOUT_MS: u64 = 60_000;
+const COMPARISON_TIMEOUT_MS: u64 = 60_000;
 /// How long the change feed may take to deliver its remaining events. This allows for the client library's
 /// retry after two seconds.
-const FED_MS_MAX: u64 = 4_000;
+const FEED_DRAIN_MS: u64 = 4_000;
 
 /// Runs all phases, and stops early at the first invariant violation.
 pub(super) fn run(world: &mut World) -> Result<(), RunError> {
     // Each region has one additional client, for the liveness phase.
-    let connected = usize::from(world.plan.shape.clients) + world.plan.shape.regions.len();
-    let up = await_all(world, START_MS_MAX, |world| {
+    let expected_clients = usize::from(world.plan.shape.clients) + world.plan.shape.regions.len();
+    let has_started = step_until(world, STARTUP_TIMEOUT_MS, |world| {
         let nodes = world.nodes();
-        let state = world.board.state.lock();
+        let state = world.blackboard.state.lock();
         nodes.iter().all(|node| node.state() == NodeState::Up)
-            && state.active == nodes.len()
-            && state.clients_connected == connected
-            && state.feeds_begun == world.plan.shape.regions.len()
+            && state.active_member_count == nodes.len()
+            && state.clients_connected == expected_clients
+            && state.feeds_started == world.plan.shape.regions.len()
     })?;
-    if !up {
-        return Err(RunError(format!("the cluster did not start: {}", states(world))));
+    if !has_started {
+        return Err(RunError(format!("the cluster did not start: {}", describe_cluster(world))));
     }
-    chaos(world)?;
-    if !world.tale.is_broken() {
-        after(world)?;
+    run_chaos_and_heal(world)?;
+    if !world.recorder.has_violation() {
+        verify_recovery(world)?;
     }
     Ok(())
 }
 
-fn chaos(world: &mut World) -> Result<(), RunError> {
-    let began_us = world.now_us();
-    world.tale.tell(Happening::Phase(Phase::Chaos));
-    world.board.stage.send_replace(Stage::Chaos { at_us: began_us });
-    let mut faults = Faults::new(&world.plan);
-    let ends_us = began_us + world.plan.chaos_ms * 1_000;
-    while world.now_us() < ends_us && !world.tale.is_broken() {
-        faults.go_on(world, began_us)?;
+fn run_chaos_and_heal(world: &mut World) -> Result<(), RunError> {
+    let started_us = world.now_us();
+    world.recorder.record(RunEvent::PhaseStarted(Phase::Chaos));
+    world.blackboard.stage.send_replace(RunStage::Chaos { started_us });
+    let mut faults = FaultScheduler::new(&world.plan);
+    let chaos_end_us = started_us + world.plan.chaos_ms * 1_000;
+    while world.now_us() < chaos_end_us && !world.recorder.has_violation() {
+        faults.tick(world, started_us)?;
         world.step()?;
     }
-    world.tale.tell(Happening::Phase(Phase::Heal));
-    world.board.stage.send_replace(Stage::Heal);
+    world.recorder.record(RunEvent::PhaseStarted(Phase::Heal));
+    world.blackboard.stage.send_replace(RunStage::Heal);
     faults.end_all(world);
-    let healed_us = world.now_us() + HEAL_MS_MAX * 1_000;
-    while !(world.tale.is_broken() || faults.is_over() && all_up(world)) {
-        if world.now_us() > healed_us {
-            return impossible(world, "I17", "nodes did not all come back");
+    let heal_deadline_us = world.now_us() + HEAL_TIMEOUT_MS * 1_000;
+    while !(world.recorder.has_violation() || faults.have_all_ended() && are_all_members_ready(world)) {
+        if world.now_us() > heal_deadline_us {
+            return record_violation(world, "I17", "nodes did not all come back");
         }
-        faults.go_on(world, began_us)?;
+        faults.tick(world, started_us)?;
         world.step()?;
     }
     Ok(())
@@ -69,39 +69,43 @@ fn chaos(world: &mut World) -> Result<(), RunError> {
 
 /// Waits for the clients to finish and the replicas to converge, and then runs the liveness and comparison
 /// phases.
-fn after(world: &mut World) -> Result<(), RunError> {
+fn verify_recovery(world: &mut World) -> Result<(), RunError> {
     let clients = usize::from(world.plan.shape.clients);
-    await_all(world, LAST_CALLS_MS_MAX, |world| world.board.state.lock().clients_done == clients)?;
+    step_until(world, CLIENT_FINISH_TIMEOUT_MS, |world| {
+        world.blackboard.state.lock().clients_done == clients
+    })?;
     let redis_regions = if has_redis_workload(&world.plan) { world.plan.shape.regions.len() } else { 0 };
-    await_all(world, LAST_CALLS_MS_MAX, |world| {
-        world.board.state.lock().redis_regions_done == redis_regions
+    step_until(world, CLIENT_FINISH_TIMEOUT_MS, |world| {
+        world.blackboard.state.lock().redis_regions_done == redis_regions
     })?;
     let healed_us = world.now_us();
     let converge_ms_max = world.plan.converge_ms_max;
-    if !await_all(world, converge_ms_max, |world| converged(world, healed_us, false))? {
+    if !step_until(world, converge_ms_max, |world| has_converged(world, healed_us, false))? {
         // Deferred writes can have timestamps hours ahead, so such a run cannot converge in time. It ends
         // without a violation.
-        if holds_back(world) {
-            world.tale.tell(Happening::HeldBack);
+        if has_deferred_writes(world) {
+            world.recorder.record(RunEvent::WritesDeferred);
             return Ok(());
         }
-        return impossible(world, "I17", "replicas are not equal in time");
+        return record_violation(world, "I17", "replicas are not equal in time");
     }
-    world.tale.tell(Happening::Phase(Phase::Liveness));
-    world.board.stage.send_replace(Stage::Liveness);
+    world.recorder.record(RunEvent::PhaseStarted(Phase::Liveness));
+    world.blackboard.stage.send_replace(RunStage::Liveness);
     let regions = world.plan.shape.regions.len();
-    if !await_all(world, LIVENESS_MS_MAX, |world| world.board.state.lock().regions_alive == regions)? {
-        return impossible(world, "I17", "new requests got no response");
+    if !step_until(world, LIVENESS_PHASE_TIMEOUT_MS, |world| {
+        world.blackboard.state.lock().liveness_regions_done == regions
+    })? {
+        return record_violation(world, "I17", "new requests got no response");
     }
-    let spoken_us = world.now_us();
-    if !await_all(world, converge_ms_max, |world| converged(world, spoken_us, true))? {
-        return impossible(world, "I17", "replicas are not equal in time after fresh operations");
+    let liveness_done_us = world.now_us();
+    if !step_until(world, converge_ms_max, |world| has_converged(world, liveness_done_us, true))? {
+        return record_violation(world, "I17", "replicas are not equal in time after fresh operations");
     }
-    world.tale.tell(Happening::Phase(Phase::Comparison));
-    world.board.stage.send_replace(Stage::Comparison);
-    if !await_all(world, COMPARISON_MS_MAX, are_compared)? {
-        let unread = world.board.state.lock().unread.clone();
-        return impossible(
+    world.recorder.record(RunEvent::PhaseStarted(Phase::Comparison));
+    world.blackboard.stage.send_replace(RunStage::Comparison);
+    if !step_until(world, COMPARISON_TIMEOUT_MS, are_all_members_compared)? {
+        let unread = world.blackboard.state.lock().unread_sessions.clone();
+        return record_violation(
             world,
             "I17",
             &format!("not every node could be read (sessions left: {unread:?})"),
@@ -109,30 +113,35 @@ fn after(world: &mut World) -> Result<(), RunError> {
     }
     let has_browsers = world.plan.shape.redis_browsers > 0;
     let are_checked = |world: &World| {
-        let state = world.board.state.lock();
-        (!has_browsers || state.redis_checked == regions) && state.redis_regions_compared == redis_regions
+        let state = world.blackboard.state.lock();
+        (!has_browsers || state.redis_regions_checked == regions)
+            && state.redis_regions_compared == redis_regions
     };
-    if !await_all(world, COMPARISON_MS_MAX, are_checked)? {
-        return impossible(world, "I17", "Redis clients got no response");
+    if !step_until(world, COMPARISON_TIMEOUT_MS, are_checked)? {
+        return record_violation(world, "I17", "Redis clients got no response");
     }
     // The reads may have found corrupt records. Their repair changes the digests briefly, so wait for
     // convergence again.
     let compared_us = world.now_us();
-    if !await_all(world, converge_ms_max, |world| converged(world, compared_us, false))? {
-        return impossible(world, "I17", "replicas are not equal in time after every session was read");
+    if !step_until(world, converge_ms_max, |world| has_converged(world, compared_us, false))? {
+        return record_violation(world, "I17", "replicas are not equal in time after every session was read");
     }
-    await_all(world, FED_MS_MAX, |_| false)?;
+    step_until(world, FEED_DRAIN_MS, |_| false)?;
     Ok(())
 }
 
 /// Steps the simulation until `condition` is true or an invariant is violated. Returns `false` on timeout.
-fn await_all(world: &mut World, timeout_ms: u64, holds: impl Fn(&World) -> bool) -> Result<bool, RunError> {
+fn step_until(
+    world: &mut World,
+    timeout_ms: u64,
+    condition: impl Fn(&World) -> bool,
+) -> Result<bool, RunError> {
     let deadline_us = world.now_us() + timeout_ms * 1_000;
-    while !holds(world) {
+    while !condition(world) {
         if world.now_us() > deadline_us {
             return Ok(false);
         }
-        if world.tale.is_broken() {
+        if world.recorder.has_violation() {
             return Ok(true);
         }
         world.step()?;
@@ -140,7 +149,7 @@ fn await_all(world: &mut World, timeout_ms: u64, holds: impl Fn(&World) -> bool)
     Ok(true)
 }
 
-fn all_up(world: &World) -> bool {
+fn are_all_members_ready(world: &World) -> bool {
     world.members().iter().all(|node| node.state() == NodeState::Up)
 }
 
@@ -148,49 +157,50 @@ fn all_up(world: &World) -> bool {
 ///
 /// With `require_records`, at least one member must also store a record. Omit it when all sessions may have
 /// expired.
-fn converged(world: &World, since_us: u64, not_empty: bool) -> bool {
+fn has_converged(world: &World, since_us: u64, require_records: bool) -> bool {
     let members = world.members();
-    let state = world.board.state.lock();
-    let reports: Option<Vec<&Report>> = members.iter().map(|node| state.reports.get(&node.id)).collect();
+    let state = world.blackboard.state.lock();
+    let reports: Option<Vec<&StatusReport>> =
+        members.iter().map(|node| state.reports.get(&node.id)).collect();
     let Some(reports) = reports else { return false };
     let mut digests: BTreeMap<u16, u128> = BTreeMap::new();
     let equal = |(partition, digest): (&u16, &u128)| *digests.entry(*partition).or_insert(*digest) == *digest;
-    all_up(world)
-        && reports.iter().all(|report| report.ready && report.at_us > since_us)
+    are_all_members_ready(world)
+        && reports.iter().all(|report| report.is_ready && report.received_us > since_us)
         && reports.iter().flat_map(|report| &report.digests).all(equal)
-        && (!not_empty || reports.iter().any(|report| report.records > 0))
+        && (!require_records || reports.iter().any(|report| report.records > 0))
 }
 
 /// Returns whether the comparison phase has read all sessions on every member.
-fn are_compared(world: &World) -> bool {
+fn are_all_members_compared(world: &World) -> bool {
     let members = world.members();
-    let state = world.board.state.lock();
-    members.iter().all(|node| state.is_compared(node.id))
+    let state = world.blackboard.state.lock();
+    members.iter().all(|node| state.is_comparison_complete(node.id))
 }
 
 /// Returns whether any member is deferring writes whose timestamps are ahead of its clock.
-fn holds_back(world: &World) -> bool {
+fn has_deferred_writes(world: &World) -> bool {
     let members = world.members();
-    let state = world.board.state.lock();
+    let state = world.blackboard.state.lock();
     let mut reports = members.iter().filter_map(|node| state.reports.get(&node.id));
-    reports.any(|report| report.held_bytes > 0)
+    reports.any(|report| report.deferred_bytes > 0)
 }
 
-fn impossible(world: &World, invariant: &'static str, what: &str) -> Result<(), RunError> {
-    let detail = format!("{what}: {}", states(world));
-    world.tale.tell(Happening::Impossible { invariant, detail });
+fn record_violation(world: &World, invariant: &'static str, summary: &str) -> Result<(), RunError> {
+    let detail = format!("{summary}: {}", describe_cluster(world));
+    world.recorder.record(RunEvent::ViolationDetected { invariant, detail });
     Ok(())
 }
 
 /// Describes the nodes' states, the diverged partitions and the rejected membership changes, for error
 /// messages.
-fn states(world: &World) -> String {
-    let state = world.board.state.lock();
+fn describe_cluster(world: &World) -> String {
+    let state = world.blackboard.state.lock();
     let mut by_digests: BTreeMap<(u16, u128), Vec<&str>> = BTreeMap::new();
     let nodes = world.nodes();
-    let mut said = Vec::new();
+    let mut node_descriptions = Vec::new();
     for node in &nodes {
-        said.push(format!("{} {:?} {:?}", node.name, node.state(), node.life()));
+        node_descriptions.push(format!("{} {:?} {:?}", node.name, node.state(), node.process_state()));
         for (partition, digest) in state.reports.get(&node.id).into_iter().flat_map(|report| &report.digests)
         {
             by_digests.entry((*partition, *digest)).or_default().push(&node.name);
@@ -203,7 +213,7 @@ fn states(world: &World) -> String {
     unequal.retain(|_, groups| groups.len() > 1);
     format!(
         "{}; partitions that differ: {unequal:?}; rejected changes: {:?}",
-        said.join(", "),
-        state.refusals
+        node_descriptions.join(", "),
+        state.change_rejections
     )
 }

@@ -11,86 +11,87 @@ use sojourn_node::store::{Crash, SimDisk};
 use tokio::sync::{mpsc, watch};
 use turmoil::Sim;
 
-use super::board::Board;
-use super::certificates::{Authority, CLIENT};
-use super::clients::{self, Clients, stranger};
+use super::blackboard::Blackboard;
+use super::certificates::{CLIENT_NAME, ClusterCa};
+use super::clients::{self, ClientContext, unauthorized};
 use super::config::node_config;
-use super::node::{Life, SimNode};
+use super::node::{ProcessState, SimNode};
 use super::observer;
-use crate::env::{DiskSpeed, Freezer, HostClock, HostId, Way, Wire};
+use crate::env::{DirectedLink, DiskLatency, Freezer, HostClock, HostId, NetworkFaultLayer};
 use crate::interpose;
-use crate::plan::{Latency, NodeId, Plan};
-use crate::record::{Happening, LostDisk, NodeState, Tale};
+use crate::plan::{LatencyRange, NodeId, Plan};
+use crate::record::{DiskLoss, NodeState, RunEvent, SharedRecorder};
 use crate::run::RunError;
 
 /// The length of one simulation step. A message arrives at the first tick after its latency has elapsed.
 const TICK: Duration = Duration::from_millis(5);
 /// How long the simulated process supervisor waits before it restarts a node that exited.
-const REVIVAL_US: u64 = 2_000_000;
+const SUPERVISOR_RESTART_DELAY_US: u64 = 2_000_000;
 /// The maximum number of TCP segments in flight on one connection.
 const SEGMENTS_MAX: usize = 4_096;
 
 /// Which cluster key a node is configured with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Key {
+pub(super) enum ClusterKeyChoice {
     /// The key of this cluster.
-    Clusters,
+    Correct,
     /// The key of a different cluster.
-    Another,
+    Foreign,
 }
 
 /// A full-level simulation: the turmoil instance, its hosts and their shared state.
 pub(super) struct World {
     pub(super) plan: Arc<Plan>,
-    pub(super) tale: Tale,
-    pub(super) wire: Wire,
-    pub(super) board: Arc<Board>,
+    pub(super) recorder: SharedRecorder,
+    pub(super) fault_layer: NetworkFaultLayer,
+    pub(super) blackboard: Arc<Blackboard>,
     nodes: Arc<Mutex<Vec<Arc<SimNode>>>>,
     /// The name and region of each host, indexed by `HostId`. The observer has no region.
     hosts: Vec<(String, Option<usize>)>,
     /// The nodes that a fault has claimed for exclusive use, so that other faults skip them.
-    pub(super) claimed: BTreeSet<NodeId>,
+    pub(super) claimed_nodes: BTreeSet<NodeId>,
     /// The links on which turmoil currently drops all messages.
-    dropped: BTreeSet<Way>,
-    watched: mpsc::UnboundedSender<Arc<SimNode>>,
-    authority: Authority,
+    partitioned_links: BTreeSet<DirectedLink>,
+    observer_sender: mpsc::UnboundedSender<Arc<SimNode>>,
+    ca: ClusterCa,
     sim: Sim<'static>,
 }
 
 impl World {
     /// Creates the observer, and the nodes and client hosts that the plan describes.
-    pub(super) fn new(plan: Arc<Plan>, tale: Tale) -> Result<Self, RunError> {
-        let authority = Authority::new().map_err(|error| RunError(error.to_string()))?;
+    pub(super) fn new(plan: Arc<Plan>, recorder: SharedRecorder) -> Result<Self, RunError> {
+        let ca = ClusterCa::new().map_err(|error| RunError(error.to_string()))?;
         let sim = turmoil::Builder::new()
             .rng_seed(plan.seed)
-            .epoch(std::time::UNIX_EPOCH + Duration::from_millis(crate::record::EPOCH_MS))
+            .epoch(std::time::UNIX_EPOCH + Duration::from_millis(crate::record::START_UNIX_MS))
             .simulation_duration(Duration::MAX)
             .tick_duration(TICK)
             .tcp_capacity(SEGMENTS_MAX)
             .build();
-        let (watched, to_watch) = mpsc::unbounded_channel();
-        let tls = [CLIENT, stranger::NAME].map(|name| authority.client(name));
-        let [client, stranger] = tls.map(|tls| tls.map_err(|error| RunError(error.to_string())));
-        let tls = (client?, stranger?);
+        let (observer_sender, observer_receiver) = mpsc::unbounded_channel();
+        let tls = [CLIENT_NAME, unauthorized::UNAUTHORIZED_CLIENT_NAME]
+            .map(|name| ca.issue_client_certificate(name));
+        let [client, unauthorized] = tls.map(|tls| tls.map_err(|error| RunError(error.to_string())));
+        let tls = (client?, unauthorized?);
         let mut world = Self {
-            wire: Wire::new(tale.clone(), plan.seed ^ 0x3172_6500),
-            board: Arc::new(Board::new(plan.shape.sessions)),
+            fault_layer: NetworkFaultLayer::new(recorder.clone(), plan.seed ^ 0x3172_6500),
+            blackboard: Arc::new(Blackboard::new(plan.shape.sessions)),
             nodes: Arc::default(),
             hosts: Vec::new(),
-            claimed: BTreeSet::new(),
-            dropped: BTreeSet::new(),
+            claimed_nodes: BTreeSet::new(),
+            partitioned_links: BTreeSet::new(),
             plan,
-            tale,
-            watched,
-            authority,
+            recorder,
+            observer_sender,
+            ca,
             sim,
         };
-        world.add_observer(to_watch);
-        let placed: Vec<_> = world.plan.shape.placed().collect();
+        world.add_observer(observer_receiver);
+        let placed: Vec<_> = world.plan.shape.nodes_with_regions().collect();
         for (_, region) in placed {
-            let number = world.of_region(region).len() + 1;
+            let number = world.nodes_in_region(region).len() + 1;
             let name = format!("{}-{number}", world.region_name(region));
-            world.add_node(name, region, SimDisk::new(), Key::Clusters)?;
+            world.add_node(name, region, SimDisk::new(), ClusterKeyChoice::Correct)?;
         }
         for region in 0..world.plan.shape.regions.len() {
             world.add_clients(region, &tls);
@@ -100,30 +101,30 @@ impl World {
 
     /// Advances the simulation by one tick, and cleans up after nodes whose process has exited.
     pub(super) fn step(&mut self) -> Result<(), RunError> {
-        self.drop_messages();
+        self.sync_partitions();
         self.sim.step().map_err(|error| RunError(format!("a simulated host failed: {error}")))?;
         let now_us = u64::try_from(self.sim.elapsed().as_micros()).unwrap_or(u64::MAX);
-        self.tale.set_now_us(now_us);
+        self.recorder.set_now_us(now_us);
         interpose::set_now_us(now_us);
         for node in self.nodes() {
-            if matches!(node.life(), Life::Stopped | Life::Failed(_))
+            if matches!(node.process_state(), ProcessState::Stopped | ProcessState::Failed(_))
                 && self.sim.is_host_running(node.name.as_str())
             {
                 // The process has exited. The OS closes its connections and keeps the data that it wrote.
-                self.end_process(&node);
-                node.set_state(if node.life() == Life::Stopped {
+                self.kill_process(&node);
+                node.set_state(if node.process_state() == ProcessState::Stopped {
                     NodeState::Down
                 } else {
-                    NodeState::Refused
+                    NodeState::Exited
                 });
-                node.failed_us.store(now_us, Ordering::Relaxed);
+                node.exited_at_us.store(now_us, Ordering::Relaxed);
             }
         }
         Ok(())
     }
 
     pub(super) fn now_us(&self) -> u64 {
-        self.tale.now_us()
+        self.recorder.now_us()
     }
 
     pub(super) fn nodes(&self) -> Vec<Arc<SimNode>> {
@@ -134,7 +135,7 @@ impl World {
         self.nodes.lock().get(usize::from(id.0)).cloned()
     }
 
-    pub(super) fn of_region(&self, region: usize) -> Vec<Arc<SimNode>> {
+    pub(super) fn nodes_in_region(&self, region: usize) -> Vec<Arc<SimNode>> {
         self.nodes().into_iter().filter(|node| node.region == region).collect()
     }
 
@@ -148,7 +149,7 @@ impl World {
     }
 
     /// Returns every host except the observer, with its region.
-    pub(super) fn placed_hosts(&self) -> Vec<(HostId, usize)> {
+    pub(super) fn hosts_with_regions(&self) -> Vec<(HostId, usize)> {
         let hosts = (0..).zip(&self.hosts);
         hosts.filter_map(|(number, (_, region))| Some((HostId(number), (*region)?))).collect()
     }
@@ -163,7 +164,7 @@ impl World {
         name: String,
         region: usize,
         disk: SimDisk,
-        key: Key,
+        key: ClusterKeyChoice,
     ) -> Result<NodeId, RunError> {
         let id = NodeId(u16::try_from(self.nodes.lock().len()).unwrap_or(u16::MAX));
         let seeds: Vec<String> = self
@@ -173,15 +174,19 @@ impl World {
             .map(|node| node.name.clone())
             .collect();
         // The initial nodes use each other as seeds. Later nodes use the existing members.
-        let first: Vec<String> = self.first_names();
-        let founder = first.first().cloned().unwrap_or_default();
-        let seeds = if seeds.len() < first.len() && first.contains(&name) { first } else { seeds };
+        let initial_names: Vec<String> = self.initial_node_names();
+        let bootstrap_node = initial_names.first().cloned().unwrap_or_default();
+        let seeds = if seeds.len() < initial_names.len() && initial_names.contains(&name) {
+            initial_names
+        } else {
+            seeds
+        };
         let shape = &self.plan.shape;
         let region_name = self.region_name(region);
-        let mut config = node_config(&self.plan, &self.authority, (&name, &region_name), &founder, &seeds)?;
+        let mut config = node_config(&self.plan, &self.ca, (&name, &region_name), &bootstrap_node, &seeds)?;
         config.node.zone = self.plan.zone_name(id);
-        if key == Key::Another {
-            config.keys.cluster_key_file = self.authority.another_key();
+        if key == ClusterKeyChoice::Foreign {
+            config.keys.cluster_key_file = self.ca.foreign_key_file();
         }
         let seed = self.plan.seed ^ (u64::from(id.0) + 1).wrapping_mul(0xd6e8_feb8_6659_fd93);
         let offset_ms = shape.clock_offsets_ms.get(usize::from(id.0)).copied().unwrap_or(0);
@@ -189,66 +194,70 @@ impl World {
             id,
             host: HostId(u16::try_from(self.hosts.len()).unwrap_or(u16::MAX)),
             region,
-            clock: HostClock::new(self.tale.clone(), offset_ms),
+            clock: HostClock::new(self.recorder.clone(), offset_ms),
             planned_offset_ms: offset_ms,
-            failed_us: Default::default(),
+            exited_at_us: Default::default(),
             disk: Mutex::new(disk),
-            disk_speed: DiskSpeed::new(shape.sync_us, seed ^ 0xd15c),
+            disk_latency: DiskLatency::new(shape.sync_us, seed ^ 0xd15c),
             freezer: Arc::new(Freezer::default()),
-            refusals: Arc::default(),
+            disk_error_count: Arc::default(),
             config,
             seed,
-            starts: Default::default(),
-            life: Mutex::new(Life::Running),
+            start_count: Default::default(),
+            process_state: Mutex::new(ProcessState::Running),
             state: Mutex::new(NodeState::Down),
-            stopped_starts: watch::Sender::new(0),
-            tale: self.tale.clone(),
-            wire: self.wire.clone(),
+            shutdown_sender: watch::Sender::new(0),
+            recorder: self.recorder.clone(),
+            fault_layer: self.fault_layer.clone(),
             name: name.clone(),
         });
         self.nodes.lock().push(node.clone());
         node.set_state(NodeState::Unready);
-        let software = node.clone();
+        let hosted_node = node.clone();
         self.sim.host(name.as_str(), move || {
-            let software = software.clone();
+            let hosted_node = hosted_node.clone();
             async move {
-                software.run().await;
+                hosted_node.run().await;
                 Ok(())
             }
         });
         self.join_network(name, Some(region));
         // The send cannot fail, because the observer lives as long as the simulation.
-        let _ = self.watched.send(node);
+        let _ = self.observer_sender.send(node);
         Ok(id)
     }
 
     /// Starts a node. Its previous process is killed first if it is still running.
-    pub(super) fn start(&mut self, node: &SimNode) {
-        self.end_process(node);
-        *node.life.lock() = Life::Running;
+    pub(super) fn start_node(&mut self, node: &SimNode) {
+        self.kill_process(node);
+        *node.process_state.lock() = ProcessState::Running;
         node.set_state(NodeState::Unready);
         self.sim.bounce(node.name.as_str());
     }
 
     /// Restarts the nodes that exited with an error, as a process supervisor would. Nodes claimed by a fault
     /// are skipped.
-    pub(super) fn revive(&mut self) {
-        let due = |node: &SimNode| self.now_us() > node.failed_us.load(Ordering::Relaxed) + REVIVAL_US;
+    pub(super) fn restart_failed_nodes(&mut self) {
+        let has_delay_elapsed = |node: &SimNode| {
+            self.now_us() > node.exited_at_us.load(Ordering::Relaxed) + SUPERVISOR_RESTART_DELAY_US
+        };
         let failed = |node: &Arc<SimNode>| {
-            node.state() == NodeState::Refused && !self.claimed.contains(&node.id) && due(node)
+            node.state() == NodeState::Exited
+                && !self.claimed_nodes.contains(&node.id)
+                && has_delay_elapsed(node)
         };
         let failed: Vec<_> = self.nodes().into_iter().filter(failed).collect();
-        failed.iter().for_each(|node| self.start(node));
+        failed.iter().for_each(|node| self.start_node(node));
     }
 
     /// Simulates a power loss. The node's peers are not notified, and unsynced data is lost.
     pub(super) fn cut_power(&mut self, node: &SimNode, crash: Crash) {
-        self.end_silently(node);
-        *node.life.lock() = Life::Off;
-        node.freezer.set(false);
+        self.crash_silently(node);
+        *node.process_state.lock() = ProcessState::PoweredOff;
+        node.freezer.set_frozen(false);
         node.disk.lock().crash(crash);
         node.set_state(NodeState::Down);
-        self.tale.tell(Happening::DiskLost { node: node.id, lost: LostDisk::Unsynced });
+        self.recorder.record(RunEvent::DiskDataLost { node: node.id, loss: DiskLoss::Unsynced });
     }
 
     /// Stops a node's tasks and resets its connections, as the OS does when a process exits.
@@ -256,15 +265,15 @@ impl World {
     /// tokio drops tasks in an order that depends on how many tasks this process has spawned before. To keep
     /// runs deterministic, nothing that the tasks send while being dropped may be delivered. So the
     /// connections are reset first, in a fixed order.
-    fn end_process(&mut self, node: &SimNode) {
+    fn kill_process(&mut self, node: &SimNode) {
         for host in self.all_hosts() {
-            self.wire.reset(node.host, host);
+            self.fault_layer.reset_connections(node.host, host);
         }
-        self.end_silently(node);
+        self.crash_silently(node);
     }
 
     /// Stops a node's tasks while the node is partitioned from all hosts, so that its peers notice nothing.
-    fn end_silently(&mut self, node: &SimNode) {
+    fn crash_silently(&mut self, node: &SimNode) {
         let others: Vec<String> =
             self.hosts.iter().filter(|(name, _)| *name != node.name).map(|(name, _)| name.clone()).collect();
         for other in &others {
@@ -276,12 +285,12 @@ impl World {
         }
         // The repairs above also healed the network partitions of active faults. Forget those links, so that
         // the next step partitions them again.
-        self.dropped.retain(|(from, to)| *from != node.host && *to != node.host);
+        self.partitioned_links.retain(|(from, to)| *from != node.host && *to != node.host);
     }
 
     /// Sets the latency between regions to the plan's value plus `extra_ms`.
-    pub(super) fn delay(&self, extra_ms: u64) {
-        let hosts = self.placed_hosts();
+    pub(super) fn set_extra_wan_latency_ms(&self, extra_ms: u64) {
+        let hosts = self.hosts_with_regions();
         for (a, from) in &hosts {
             for (b, to) in hosts.iter().filter(|(b, _)| b > a) {
                 if from != to {
@@ -291,7 +300,7 @@ impl World {
         }
     }
 
-    fn first_names(&self) -> Vec<String> {
+    fn initial_node_names(&self) -> Vec<String> {
         let regions = self.plan.shape.regions.iter();
         regions
             .flat_map(|region| (1..=region.nodes).map(|number| format!("{}-{number}", region.name)))
@@ -299,32 +308,33 @@ impl World {
     }
 
     fn add_observer(&mut self, nodes: mpsc::UnboundedReceiver<Arc<SimNode>>) {
-        let board = self.board.clone();
+        let blackboard = self.blackboard.clone();
         let nodes = Arc::new(Mutex::new(Some(nodes)));
-        self.sim.host(observer::HOST, move || {
-            let (board, nodes) = (board.clone(), nodes.lock().take());
+        self.sim.host(observer::OBSERVER_HOST, move || {
+            let blackboard = blackboard.clone();
+            let nodes = nodes.lock().take();
             async move {
                 if let Some(nodes) = nodes {
-                    observer::observe(board, nodes).await;
+                    observer::run_observer(blackboard, nodes).await;
                 }
                 Ok(())
             }
         });
-        self.join_network(observer::HOST.to_owned(), None);
+        self.join_network(observer::OBSERVER_HOST.to_owned(), None);
     }
 
-    fn add_clients(&mut self, region: usize, (tls, stranger): &(TlsConfig, TlsConfig)) {
-        let clients = Clients {
+    fn add_clients(&mut self, region: usize, (tls, unauthorized_tls): &(TlsConfig, TlsConfig)) {
+        let clients = ClientContext {
             plan: self.plan.clone(),
-            tale: self.tale.clone(),
-            wire: self.wire.clone(),
-            board: self.board.clone(),
+            recorder: self.recorder.clone(),
+            fault_layer: self.fault_layer.clone(),
+            blackboard: self.blackboard.clone(),
             tls: tls.clone(),
-            stranger: stranger.clone(),
+            unauthorized_tls: unauthorized_tls.clone(),
             region,
             nodes: self.nodes.clone(),
         };
-        let name = clients::host(&self.region_name(region));
+        let name = clients::client_host_name(&self.region_name(region));
         self.sim.host(name.as_str(), move || {
             let clients = clients.clone();
             async move {
@@ -338,16 +348,16 @@ impl World {
     /// Registers a host that turmoil already knows with the fault layer, and sets its latency to all other
     /// hosts.
     fn join_network(&mut self, name: String, region: Option<usize>) {
-        let id = self.wire.add_host(self.sim.lookup(name.as_str()));
+        let id = self.fault_layer.add_host(self.sim.lookup(name.as_str()));
         self.hosts.push((name, region));
-        for (other, (_, theirs)) in (0..id.0).map(HostId).zip(self.hosts.clone()) {
-            let near = region.is_none() || theirs.is_none() || region == theirs;
-            let latency = if near { self.plan.shape.lan } else { self.plan.shape.wan };
+        for (other, (_, other_region)) in (0..id.0).map(HostId).zip(self.hosts.clone()) {
+            let is_local = region.is_none() || other_region.is_none() || region == other_region;
+            let latency = if is_local { self.plan.shape.lan } else { self.plan.shape.wan };
             self.set_latency(other, id, latency, 0);
         }
     }
 
-    fn set_latency(&self, a: HostId, b: HostId, latency: Latency, extra_ms: u64) {
+    fn set_latency(&self, a: HostId, b: HostId, latency: LatencyRange, extra_ms: u64) {
         let (Some(a), Some(b)) = (self.host_name(a), self.host_name(b)) else { return };
         let us = |us| Duration::from_micros(us) + Duration::from_millis(extra_ms);
         self.sim.set_link_latency(a, b, us(latency.us_min));
@@ -359,21 +369,21 @@ impl World {
     }
 
     /// Updates turmoil's network partitions to match the links that the fault layer wants dropped.
-    fn drop_messages(&mut self) {
-        let wanted = self.wire.dropped();
-        if wanted == self.dropped {
+    fn sync_partitions(&mut self) {
+        let wanted = self.fault_layer.dropping_links();
+        if wanted == self.partitioned_links {
             return;
         }
-        for (from, to) in self.dropped.difference(&wanted) {
+        for (from, to) in self.partitioned_links.difference(&wanted) {
             if let (Some(from), Some(to)) = (self.host_name(*from), self.host_name(*to)) {
                 self.sim.repair_oneway(from, to);
             }
         }
-        for (from, to) in wanted.difference(&self.dropped) {
+        for (from, to) in wanted.difference(&self.partitioned_links) {
             if let (Some(from), Some(to)) = (self.host_name(*from), self.host_name(*to)) {
                 self.sim.partition_oneway(from, to);
             }
         }
-        self.dropped = wanted;
+        self.partitioned_links = wanted;
     }
 }

@@ -10,7 +10,7 @@ mod symbols;
 
 use std::cell::Cell;
 
-use crate::record::EPOCH_MS;
+use crate::record::START_UNIX_MS;
 
 // These are read inside intercepted libc calls, so they need constant initializers and no destructors.
 thread_local! {
@@ -24,13 +24,13 @@ thread_local! {
 /// # Errors
 /// Returns an error if libc's functions cannot be intercepted on this platform, because runs would not be
 /// reproducible.
-pub(crate) fn begin(seed: u64) -> Result<(), String> {
+pub(crate) fn activate(seed: u64) -> Result<(), String> {
     ACTIVE.set(true);
     GENERATOR.set(seed);
     NOW_US.set(0);
     // Verify that the interception works: seeding a hash map must advance the generator.
-    let first = (std::collections::hash_map::RandomState::new(), GENERATOR.get());
-    if first.1 == seed {
+    let probe = (std::collections::hash_map::RandomState::new(), GENERATOR.get());
+    if probe.1 == seed {
         ACTIVE.set(false);
         return Err("the full level requires Linux with glibc, to intercept time and randomness".into());
     }
@@ -44,7 +44,8 @@ pub(crate) fn set_now_us(now_us: u64) {
 
 /// Runs `work` with randomness that depends only on `seed`. The thread's own random sequence is not affected.
 pub(crate) fn with_seed<T>(seed: u64, work: impl FnOnce() -> T) -> T {
-    let (active, generator) = (ACTIVE.replace(true), GENERATOR.replace(seed));
+    let active = ACTIVE.replace(true);
+    let generator = GENERATOR.replace(seed);
     let result = work();
     ACTIVE.set(active);
     GENERATOR.set(generator);
@@ -57,8 +58,8 @@ fn is_active() -> bool {
 }
 
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
-fn now_us() -> u64 {
-    EPOCH_MS * 1_000 + NOW_US.get()
+fn unix_time_us() -> u64 {
+    START_UNIX_MS * 1_000 + NOW_US.get()
 }
 
 /// Returns the next value of a SplitMix64 generator. That algorithm works with any seed and needs no setup.

@@ -8,38 +8,38 @@
 use std::ffi::{CStr, c_int, c_long, c_uint, c_void};
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use super::{is_active, next_u64, now_us};
+use super::{is_active, next_u64, unix_time_us};
 
 type ClockGettime = unsafe extern "C" fn(libc::clockid_t, *mut libc::timespec) -> c_int;
 type Getrandom = unsafe extern "C" fn(*mut c_void, usize, c_uint) -> isize;
 type Syscall = unsafe extern "C" fn(c_long, c_long, c_long, c_long, c_long, c_long, c_long) -> c_long;
 
-static CLOCK_GETTIME: AtomicUsize = AtomicUsize::new(0);
-static GETRANDOM: AtomicUsize = AtomicUsize::new(0);
-static SYSCALL: AtomicUsize = AtomicUsize::new(0);
+static LIBC_CLOCK_GETTIME: AtomicUsize = AtomicUsize::new(0);
+static LIBC_GETRANDOM: AtomicUsize = AtomicUsize::new(0);
+static LIBC_SYSCALL: AtomicUsize = AtomicUsize::new(0);
 
 /// Returns the address of libc's own definition of a symbol, and caches it in `cache`.
-fn original(cache: &AtomicUsize, name: &CStr) -> usize {
+fn resolve_libc_symbol(cache: &AtomicUsize, name: &CStr) -> usize {
     match cache.load(Ordering::Relaxed) {
         0 => {
             // SAFETY: `name` is a valid C string. `RTLD_NEXT` skips this binary's own definition.
-            let found = unsafe { libc::dlsym(libc::RTLD_NEXT, name.as_ptr()) } as usize;
-            if found == 0 {
+            let address = unsafe { libc::dlsym(libc::RTLD_NEXT, name.as_ptr()) } as usize;
+            if address == 0 {
                 std::process::abort();
             }
-            cache.store(found, Ordering::Relaxed);
-            found
+            cache.store(address, Ordering::Relaxed);
+            address
         }
-        found => found,
+        address => address,
     }
 }
 
-fn fill(buffer: *mut c_void, length: usize) {
-    for at in (0..length).step_by(8) {
+fn fill_with_seeded_bytes(buffer: *mut c_void, length: usize) {
+    for offset in (0..length).step_by(8) {
         let bytes = next_u64().to_le_bytes();
-        let count = (length - at).min(8);
+        let count = (length - offset).min(8);
         // SAFETY: The caller provides `length` writable bytes at `buffer`, and `offset + count <= length`.
-        unsafe { std::ptr::copy_nonoverlapping(bytes.as_ptr(), buffer.cast::<u8>().add(at), count) };
+        unsafe { std::ptr::copy_nonoverlapping(bytes.as_ptr(), buffer.cast::<u8>().add(offset), count) };
     }
 }
 
@@ -47,12 +47,14 @@ fn fill(buffer: *mut c_void, length: usize) {
 #[unsafe(no_mangle)]
 unsafe extern "C" fn getrandom(buffer: *mut c_void, length: usize, flags: c_uint) -> isize {
     if is_active() {
-        fill(buffer, length);
+        fill_with_seeded_bytes(buffer, length);
         return length as isize;
     }
     // SAFETY: libc's `getrandom` has this signature, and receives the caller's arguments unchanged.
     unsafe {
-        std::mem::transmute::<usize, Getrandom>(original(&GETRANDOM, c"getrandom"))(buffer, length, flags)
+        std::mem::transmute::<usize, Getrandom>(resolve_libc_symbol(&LIBC_GETRANDOM, c"getrandom"))(
+            buffer, length, flags,
+        )
     }
 }
 
@@ -76,19 +78,23 @@ unsafe extern "C" fn syscall(
     f: c_long,
 ) -> c_long {
     if number == libc::SYS_getrandom && is_active() {
-        fill(a as *mut c_void, b as usize);
+        fill_with_seeded_bytes(a as *mut c_void, b as usize);
         return b;
     }
     // SAFETY: libc's `syscall` passes up to seven words to the kernel, which ignores those that the caller
     // did not supply.
-    unsafe { std::mem::transmute::<usize, Syscall>(original(&SYSCALL, c"syscall"))(number, a, b, c, d, e, f) }
+    unsafe {
+        std::mem::transmute::<usize, Syscall>(resolve_libc_symbol(&LIBC_SYSCALL, c"syscall"))(
+            number, a, b, c, d, e, f,
+        )
+    }
 }
 
 /// Overrides `clock_gettime(2)`. Inside a simulation, every clock ID returns the same simulated time.
 #[unsafe(no_mangle)]
 unsafe extern "C" fn clock_gettime(clock: libc::clockid_t, time: *mut libc::timespec) -> c_int {
     if is_active() {
-        let now_us = now_us();
+        let now_us = unix_time_us();
         // SAFETY: The caller provides a valid pointer to a `timespec`.
         unsafe {
             (*time).tv_sec = (now_us / 1_000_000) as libc::time_t;
@@ -98,6 +104,8 @@ unsafe extern "C" fn clock_gettime(clock: libc::clockid_t, time: *mut libc::time
     }
     // SAFETY: libc's `clock_gettime` has this signature, and receives the caller's arguments unchanged.
     unsafe {
-        std::mem::transmute::<usize, ClockGettime>(original(&CLOCK_GETTIME, c"clock_gettime"))(clock, time)
+        std::mem::transmute::<usize, ClockGettime>(resolve_libc_symbol(&LIBC_CLOCK_GETTIME, c"clock_gettime"))(
+            clock, time,
+        )
     }
 }

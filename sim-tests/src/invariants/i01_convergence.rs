@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::Invariant;
 use crate::oracle::Oracle;
 use crate::plan::{Level, NodeId, SessionId};
-use crate::record::{Happening, LOST_RECORD, NodeState, Phase, Sample, Shown};
+use crate::record::{LOST_RECORD_HASH, NodeSample, NodeState, ObservedState, Phase, RunEvent};
 
 /// Checks that all replicas of a partition end with equal digests and session states, and that they are not
 /// all empty.
@@ -14,7 +14,7 @@ use crate::record::{Happening, LOST_RECORD, NodeState, Phase, Sample, Shown};
 #[derive(Default)]
 pub(crate) struct Convergence {
     /// The latest sample of each node in the comparison phase, with its time in microseconds.
-    samples: BTreeMap<NodeId, (u64, Sample)>,
+    samples: BTreeMap<NodeId, (u64, NodeSample)>,
 }
 
 impl Invariant for Convergence {
@@ -22,12 +22,12 @@ impl Invariant for Convergence {
         "I1"
     }
 
-    fn check(&mut self, at_us: u64, happening: &Happening, oracle: &Oracle) -> Result<(), String> {
-        match happening {
-            Happening::Sampled { node, sample } if oracle.phase() == Phase::Comparison => {
+    fn check(&mut self, at_us: u64, event: &RunEvent, oracle: &Oracle) -> Result<(), String> {
+        match event {
+            RunEvent::NodeSampled { node, sample } if oracle.phase() == Phase::Comparison => {
                 self.samples.insert(*node, (at_us, sample.clone()));
             }
-            Happening::Node { node, state: NodeState::Removed } => {
+            RunEvent::NodeStateChanged { node, state: NodeState::Removed } => {
                 self.samples.remove(node);
             }
             _ => {}
@@ -36,49 +36,52 @@ impl Invariant for Convergence {
     }
 
     fn finish(&mut self, oracle: &Oracle) -> Result<(), String> {
-        self.same_states(oracle)?;
+        self.check_states_match(oracle)?;
         if let Some(at_us) = self.samples.values().map(|(at_us, _)| *at_us).max() {
             let may_change =
                 |session| may_be_removed(oracle, session, at_us) || may_lapse(oracle, session, at_us);
             // Nodes delete and lapse records independently, so digests are comparable only while no record
             // may change.
             if !oracle.sessions().filter(|session| may_exist(oracle, *session)).any(may_change) {
-                self.same_digests()?;
+                self.check_digests_match()?;
             }
-            self.not_empty(oracle, at_us)?;
+            self.check_not_all_empty(oracle, at_us)?;
         }
         Ok(())
     }
 }
 
 impl Convergence {
-    fn same_states(&self, oracle: &Oracle) -> Result<(), String> {
+    fn check_states_match(&self, oracle: &Oracle) -> Result<(), String> {
         let mut states: BTreeMap<SessionId, (NodeId, u128)> = BTreeMap::new();
-        let is_whole = |shown: &Shown, hash| hash != 0 && *shown != Shown::Partial;
+        let is_complete = |observed: &ObservedState, hash| hash != 0 && *observed != ObservedState::Partial;
         // An incomplete record can be repaired only if some replica still has the complete record.
-        let whole: BTreeSet<SessionId> = oracle
-            .compared()
-            .filter(|(_, _, _, shown, hash)| is_whole(shown, *hash))
+        let complete_sessions: BTreeSet<SessionId> = oracle
+            .final_probes()
+            .filter(|(_, _, _, observed, hash)| is_complete(observed, *hash))
             .map(|(session, ..)| session)
             .collect();
         let mut dropped = BTreeMap::new();
-        for (session, node, _, shown, hash) in oracle.compared() {
+        for (session, node, _, observed, hash) in oracle.final_probes() {
             // Missing records are checked by the digest comparison, I3 and I6.
             if hash == 0 {
-                let is_absent = *shown == Shown::Absent;
+                let is_absent = *observed == ObservedState::Absent;
                 dropped.extend(is_absent.then_some((session, node)));
                 continue;
             }
-            let (first, held) = *states.entry(session).or_insert((node, hash));
-            if held != hash {
+            let (first, first_hash) = *states.entry(session).or_insert((node, hash));
+            if first_hash != hash {
                 return Err(format!("{first} and {node} store different states of {session}"));
             }
-            if *shown == Shown::Partial && whole.contains(&session) {
+            if *observed == ObservedState::Partial && complete_sessions.contains(&session) {
                 return Err(format!("{node} still has an incomplete record of {session}"));
             }
         }
-        let is_mark = |shown: &Shown, hash| *shown == Shown::Partial && hash == LOST_RECORD;
-        for (session, node, _, _, _) in oracle.compared().filter(|(.., shown, hash)| is_mark(shown, *hash)) {
+        let is_loss_marker =
+            |observed: &ObservedState, hash| *observed == ObservedState::Partial && hash == LOST_RECORD_HASH;
+        for (session, node, _, _, _) in
+            oracle.final_probes().filter(|(.., observed, hash)| is_loss_marker(observed, *hash))
+        {
             if let Some(other) = dropped.get(&session) {
                 return Err(format!(
                     "{node} is still waiting to repair {session}, which {other} has deleted"
@@ -88,12 +91,12 @@ impl Convergence {
         Ok(())
     }
 
-    fn same_digests(&self) -> Result<(), String> {
+    fn check_digests_match(&self) -> Result<(), String> {
         let mut digests: BTreeMap<u16, (NodeId, u128)> = BTreeMap::new();
         for (node, (_, sample)) in &self.samples {
             for (partition, digest) in &sample.digests {
-                let (first, held) = *digests.entry(*partition).or_insert((*node, *digest));
-                if held != *digest {
+                let (first, first_digest) = *digests.entry(*partition).or_insert((*node, *digest));
+                if first_digest != *digest {
                     return Err(format!(
                         "{first} and {node} have different digests for partition {partition}"
                     ));
@@ -105,35 +108,35 @@ impl Convergence {
 
     /// Fails if no node stores any record although some session must exist. Empty replicas would match
     /// trivially.
-    fn not_empty(&self, oracle: &Oracle, at_us: u64) -> Result<(), String> {
+    fn check_not_all_empty(&self, oracle: &Oracle, at_us: u64) -> Result<(), String> {
         if self.samples.values().any(|(_, sample)| sample.records > 0) {
             return Ok(());
         }
-        let is_held = |session: &SessionId| {
-            creation_survives(oracle, *session)
+        let must_exist = |session: &SessionId| {
+            is_creation_durable(oracle, *session)
                 && oracle.absolute_deadline_us_min(*session).is_some_and(|deadline_us| at_us < deadline_us)
         };
-        match oracle.sessions().find(is_held) {
+        match oracle.sessions().find(must_exist) {
             Some(session) => Err(format!("no node stores any record, but {session} must exist")),
             None => Ok(()),
         }
     }
 }
 
-fn creation_survives(oracle: &Oracle, session: SessionId) -> bool {
-    oracle.creates(session).into_iter().any(|create| oracle.must_survive(create))
+fn is_creation_durable(oracle: &Oracle, session: SessionId) -> bool {
+    oracle.create_requests(session).into_iter().any(|create| oracle.must_survive(create))
 }
 
 /// Returns whether a session may ever have existed, which requires a create request that was not rejected.
 fn may_exist(oracle: &Oracle, session: SessionId) -> bool {
-    !oracle.creates(session).is_empty()
+    !oracle.create_requests(session).is_empty()
 }
 
 /// Returns whether a node with a healthy clock may have deleted the session's record by `at_us`.
 fn may_be_removed(oracle: &Oracle, session: SessionId, at_us: u64) -> bool {
     let shape = &oracle.plan().shape;
-    let kept_us = 1_000 * shape.removal_margin_ms;
-    oracle.absolute_deadline_us_min(session).is_none_or(|deadline_us| at_us >= deadline_us + kept_us)
+    let margin_us = 1_000 * shape.removal_margin_ms;
+    oracle.absolute_deadline_us_min(session).is_none_or(|deadline_us| at_us >= deadline_us + margin_us)
 }
 
 /// Returns whether the session may lapse while replicas are being compared, because its idle timeout may have
@@ -148,100 +151,109 @@ fn may_lapse(oracle: &Oracle, session: SessionId, at_us: u64) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::super::testing::{N, Run, call, live};
+    use super::super::testing::{NODES, TestRun, default_op, live_with};
     use super::*;
     use crate::plan::{Action, PlannedOperation};
-    use crate::record::{Answer, Refusal};
+    use crate::record::{Rejection, RequestResult};
 
-    fn ended() -> Run<Convergence> {
-        let mut run = Run::new(Convergence::default()).plans(&[call(Action::Create)]);
-        run.made(0, N[0]).after(1_000).phase(Phase::Comparison);
+    fn run_in_comparison_phase() -> TestRun<Convergence> {
+        let mut run = TestRun::new(Convergence::default()).with_operations(&[default_op(Action::Create)]);
+        run.ack_write(0, NODES[0]).advance_ms(1_000).enter_phase(Phase::Comparison);
         run
     }
 
-    fn sample(digest: u128) -> Sample {
-        Sample { digests: [(0, digest)].into(), records: u64::from(digest > 0), ..Sample::default() }
+    fn sample_with_digest(digest: u128) -> NodeSample {
+        NodeSample { digests: [(0, digest)].into(), records: u64::from(digest > 0), ..NodeSample::default() }
     }
 
-    fn sampled(run: &mut Run<Convergence>, digests: [u128; 2]) -> Result<(), String> {
-        for (node, digest) in N.into_iter().zip(digests) {
-            run.tell(Happening::Sampled { node, sample: sample(digest) })?;
+    fn finish_with_digests(run: &mut TestRun<Convergence>, digests: [u128; 2]) -> Result<(), String> {
+        for (node, digest) in NODES.into_iter().zip(digests) {
+            run.record(RunEvent::NodeSampled { node, sample: sample_with_digest(digest) })?;
         }
         run.finish()
     }
 
     #[test]
-    fn digests_are_equal_and_not_of_nothing() {
-        assert_eq!(sampled(&mut ended(), [7, 7]), Ok(()));
-        assert!(sampled(&mut ended(), [7, 8]).unwrap_err().contains("partition 0"));
-        assert!(sampled(&mut ended(), [0, 0]).unwrap_err().contains("must exist"));
+    fn requires_equal_and_nonempty_digests() {
+        assert_eq!(finish_with_digests(&mut run_in_comparison_phase(), [7, 7]), Ok(()));
+        assert!(
+            finish_with_digests(&mut run_in_comparison_phase(), [7, 8]).unwrap_err().contains("partition 0")
+        );
+        assert!(
+            finish_with_digests(&mut run_in_comparison_phase(), [0, 0]).unwrap_err().contains("must exist")
+        );
     }
 
     #[test]
-    fn a_removed_node_that_has_heard_of_it_does_not_count() {
-        let differ = || {
-            let mut run = ended();
-            assert!(sampled(&mut run, [7, 8]).is_err());
-            run.probe(N[0], live(|_| {}), 5).unwrap();
-            run.probe(N[1], live(|_| {}), 6).unwrap();
+    fn ignores_removed_node() {
+        let diverged_run = || {
+            let mut run = run_in_comparison_phase();
+            assert!(finish_with_digests(&mut run, [7, 8]).is_err());
+            run.probe(NODES[0], live_with(|_| {}), 5).unwrap();
+            run.probe(NODES[1], live_with(|_| {}), 6).unwrap();
             run
         };
-        assert!(differ().state(N[1], NodeState::Unready).finish().is_err());
-        assert_eq!(differ().state(N[1], NodeState::Removed).finish(), Ok(()));
+        assert!(diverged_run().set_node_state(NODES[1], NodeState::Unready).finish().is_err());
+        assert_eq!(diverged_run().set_node_state(NODES[1], NodeState::Removed).finish(), Ok(()));
     }
 
     #[test]
-    fn states_are_equal() {
-        let mut run = ended();
-        run.probe(N[0], live(|_| {}), 5).unwrap();
-        run.probe(N[1], live(|_| {}), 5).unwrap();
+    fn requires_equal_state_hashes() {
+        let mut run = run_in_comparison_phase();
+        run.probe(NODES[0], live_with(|_| {}), 5).unwrap();
+        run.probe(NODES[1], live_with(|_| {}), 5).unwrap();
         assert_eq!(run.finish(), Ok(()));
-        run.probe(N[1], live(|_| {}), 6).unwrap();
+        run.probe(NODES[1], live_with(|_| {}), 6).unwrap();
         assert!(run.finish().is_err());
     }
 
     #[test]
-    fn nobody_waits_for_what_another_has_dropped() {
-        let mut run = ended();
-        run.probe(N[0], Shown::Partial, LOST_RECORD).unwrap();
+    fn rejects_pending_repair_of_record_deleted_elsewhere() {
+        let mut run = run_in_comparison_phase();
+        run.probe(NODES[0], ObservedState::Partial, LOST_RECORD_HASH).unwrap();
         assert_eq!(run.finish(), Ok(()));
-        run.probe(N[1], Shown::Absent, 0).unwrap();
+        run.probe(NODES[1], ObservedState::Absent, 0).unwrap();
         assert!(run.finish().unwrap_err().contains("still waiting"));
-        run.probe(N[0], Shown::Partial, 7).unwrap();
+        run.probe(NODES[0], ObservedState::Partial, 7).unwrap();
         assert_eq!(run.finish(), Ok(()), "a part is removed like a whole");
     }
 
     #[test]
-    fn what_may_be_removed_may_be_gone_here_and_not_there() {
-        let mut run = ended();
-        run.after(3_600_000 + 1_000);
-        run.probe(N[0], Shown::Absent, 5).unwrap();
-        run.probe(N[1], Shown::Absent, 0).unwrap();
-        assert_eq!(sampled(&mut run, [7, 0]), Ok(()));
+    fn allows_expired_record_to_remain_on_some_replicas() {
+        let mut run = run_in_comparison_phase();
+        run.advance_ms(3_600_000 + 1_000);
+        run.probe(NODES[0], ObservedState::Absent, 5).unwrap();
+        run.probe(NODES[1], ObservedState::Absent, 0).unwrap();
+        assert_eq!(finish_with_digests(&mut run, [7, 0]), Ok(()));
     }
 
     #[test]
-    fn a_session_that_was_never_made_excuses_nobody() {
-        let other = PlannedOperation { session: SessionId(1), ..call(Action::Create) };
-        for (answer, differs) in [(Answer::Refused(Refusal::Unavailable), true), (Answer::Unknown, false)] {
-            let mut run = Run::new(Convergence::default()).plans(&[call(Action::Create), other]);
-            run.done(1, answer.clone()).unwrap();
-            run.after(3_600_000 + 1_000).made(0, N[0]).phase(Phase::Comparison);
-            assert_eq!(sampled(&mut run, [7, 8]).is_err(), differs, "{answer:?}");
+    fn rejected_create_does_not_excuse_digest_mismatch() {
+        let other = PlannedOperation { session: SessionId(1), ..default_op(Action::Create) };
+        for (result, is_violation) in
+            [(RequestResult::Rejected(Rejection::Unavailable), true), (RequestResult::Unknown, false)]
+        {
+            let mut run =
+                TestRun::new(Convergence::default()).with_operations(&[default_op(Action::Create), other]);
+            run.execute(1, result.clone()).unwrap();
+            run.advance_ms(3_600_000 + 1_000).ack_write(0, NODES[0]).enter_phase(Phase::Comparison);
+            assert_eq!(finish_with_digests(&mut run, [7, 8]).is_err(), is_violation, "{result:?}");
         }
     }
 
     #[test]
-    fn what_may_lapse_differs_for_a_moment_at_the_full_level() {
-        for (level, after_ms, differs) in
+    fn allows_digest_mismatch_from_lapse_only_at_full_level() {
+        for (level, after_ms, is_violation) in
             [(Level::Full, 2_000, true), (Level::Full, 7_000, false), (Level::Core, 7_000, true)]
         {
-            let mut run = Run::new(Convergence::default()).plans(&[call(Action::Create)]).shaped(|plan| {
-                plan.level = level;
-                plan.shape.idle_timeout_ms = 6_000;
-            });
-            run.made(0, N[0]).after(after_ms).phase(Phase::Comparison);
-            assert_eq!(sampled(&mut run, [7, 8]).is_err(), differs, "{level:?} {after_ms}");
+            let mut run = TestRun::new(Convergence::default())
+                .with_operations(&[default_op(Action::Create)])
+                .modify_plan(|plan| {
+                    plan.level = level;
+                    plan.shape.idle_timeout_ms = 6_000;
+                });
+            run.ack_write(0, NODES[0]).advance_ms(after_ms).enter_phase(Phase::Comparison);
+            assert_eq!(finish_with_digests(&mut run, [7, 8]).is_err(), is_violation, "{level:?} {after_ms}");
         }
     }
 }

@@ -1,78 +1,96 @@
 //! I4: a quorum read sees every write that a quorum has acknowledged.
 
 use super::Invariant;
-use crate::oracle::{Fate, Look, Oracle};
-use crate::plan::Token;
-use crate::record::{Happening, Shown};
+use crate::oracle::{Oracle, RequestStatus, SessionObservation};
+use crate::plan::TokenChoice;
+use crate::record::{ObservedState, RunEvent};
 
 /// Checks that a quorum read sees all earlier quorum writes, even if the layout changed in between.
 ///
 /// A `LocalQuorum` write must be visible to quorum reads in its region, and an `EachQuorum` write to quorum
 /// reads in every region. A write is exempt once a replica in the region may have lost it to a power or disk
 /// failure.
-pub(crate) struct Quorum;
+pub(crate) struct QuorumReads;
 
-impl Invariant for Quorum {
+impl Invariant for QuorumReads {
     fn id(&self) -> &'static str {
         "I4"
     }
 
-    fn check(&mut self, at_us: u64, happening: &Happening, oracle: &Oracle) -> Result<(), String> {
-        let Happening::Answered { operation, again, .. } = happening else { return Ok(()) };
-        let call = oracle.call((*operation, *again)).filter(|call| call.planned.token != Token::Forged);
-        let Some(call) = call else { return Ok(()) };
-        let Fate::Read(node, shown) = &call.fate else { return Ok(()) };
-        if *shown == Shown::Partial {
+    fn check(&mut self, at_us: u64, event: &RunEvent, oracle: &Oracle) -> Result<(), String> {
+        let RunEvent::RequestCompleted { operation, is_retry, .. } = event else { return Ok(()) };
+        let request = oracle
+            .request((*operation, *is_retry))
+            .filter(|request| request.planned.token != TokenChoice::Forged);
+        let Some(request) = request else { return Ok(()) };
+        let RequestStatus::Read(node, observed) = &request.status else { return Ok(()) };
+        if *observed == ObservedState::Partial {
             return Ok(());
         }
-        let required = oracle.seen_by_quorum(call, *node);
-        let look =
-            Look { session: call.planned.session, shown, by: call.shows, node: Some(*node), until_us: at_us };
-        oracle.check_look(look, &required)
+        let required = oracle.writes_visible_to_quorum(request, *node);
+        let observation = SessionObservation {
+            session: request.planned.session,
+            observed,
+            presented_id: request.presented_id,
+            node: Some(*node),
+            until_us: at_us,
+        };
+        oracle.check_observation(observation, &required)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::testing::{N, Run, call, live};
+    use super::super::testing::{NODES, TestRun, default_op, live_with};
     use super::*;
     use crate::plan::{Action, Consistency, NodeId, PlannedOperation};
-    use crate::record::LostDisk;
+    use crate::record::DiskLoss;
 
-    const FAR: NodeId = NodeId(8);
+    const REMOTE_NODE: NodeId = NodeId(8);
 
-    fn at(consistency: Consistency, action: Action) -> PlannedOperation {
-        PlannedOperation { consistency, ..call(action) }
+    fn op_with_consistency(consistency: Consistency, action: Action) -> PlannedOperation {
+        PlannedOperation { consistency, ..default_op(action) }
     }
 
-    fn run(write: Consistency, read: Consistency) -> Run<Quorum> {
-        let plan = [at(write, Action::Create), at(write, Action::Set { field: 1 }), at(read, Action::Read)];
-        let mut run = Run::new(Quorum).plans(&plan);
-        run.made(0, N[0]).made(1, N[0]);
+    fn run_with_consistency(write: Consistency, read: Consistency) -> TestRun<QuorumReads> {
+        let plan = [
+            op_with_consistency(write, Action::Create),
+            op_with_consistency(write, Action::Set { field: 1 }),
+            op_with_consistency(read, Action::Read),
+        ];
+        let mut run = TestRun::new(QuorumReads).with_operations(&plan);
+        run.ack_write(0, NODES[0]).ack_write(1, NODES[0]);
         run
     }
 
     #[test]
-    fn a_quorum_sees_what_a_quorum_acknowledged() {
+    fn quorum_read_must_see_quorum_write() {
         use Consistency::{EachQuorum, LocalOne, LocalQuorum};
-        let stale = || live(|_| {});
-        assert!(run(LocalQuorum, LocalQuorum).read(2, N[2], stale()).is_err());
-        assert!(run(EachQuorum, LocalQuorum).read(2, FAR, stale()).is_err());
-        assert!(run(LocalQuorum, EachQuorum).read(2, FAR, stale()).is_err(), "a read of all");
-        let fresh = live(|content| drop(content.attributes.insert("a1".into(), "v1".into())));
-        assert_eq!(run(LocalQuorum, LocalQuorum).read(2, N[2], fresh), Ok(()));
-        assert_eq!(run(LocalQuorum, LocalQuorum).read(2, FAR, stale()), Ok(()), "another region");
-        assert_eq!(run(LocalOne, LocalQuorum).read(2, N[2], stale()), Ok(()));
-        assert_eq!(run(LocalQuorum, LocalOne).read(2, N[2], stale()), Ok(()));
+        let stale = || live_with(|_| {});
+        assert!(run_with_consistency(LocalQuorum, LocalQuorum).read(2, NODES[2], stale()).is_err());
+        assert!(run_with_consistency(EachQuorum, LocalQuorum).read(2, REMOTE_NODE, stale()).is_err());
+        assert!(
+            run_with_consistency(LocalQuorum, EachQuorum).read(2, REMOTE_NODE, stale()).is_err(),
+            "a read of all"
+        );
+        let fresh = live_with(|content| drop(content.attributes.insert("a1".into(), "v1".into())));
+        assert_eq!(run_with_consistency(LocalQuorum, LocalQuorum).read(2, NODES[2], fresh), Ok(()));
+        assert_eq!(
+            run_with_consistency(LocalQuorum, LocalQuorum).read(2, REMOTE_NODE, stale()),
+            Ok(()),
+            "another region"
+        );
+        assert_eq!(run_with_consistency(LocalOne, LocalQuorum).read(2, NODES[2], stale()), Ok(()));
+        assert_eq!(run_with_consistency(LocalQuorum, LocalOne).read(2, NODES[2], stale()), Ok(()));
     }
 
     #[test]
-    fn a_replica_that_lost_power_may_have_forgotten() {
-        let mut run = run(Consistency::LocalQuorum, Consistency::LocalQuorum);
-        run.crash(N[1], LostDisk::Unsynced);
-        assert_eq!(run.read(2, N[2], live(|_| {})), Ok(()));
-        let mut run = self::run(Consistency::LocalQuorum, Consistency::LocalQuorum);
-        run.after(10_000).crash(N[1], LostDisk::Unsynced);
-        assert!(run.read(2, N[2], live(|_| {})).is_err(), "it was on all disks by then");
+    fn allows_stale_read_after_replica_loses_unsynced_write() {
+        let mut run = run_with_consistency(Consistency::LocalQuorum, Consistency::LocalQuorum);
+        run.crash_and_restart(NODES[1], DiskLoss::Unsynced);
+        assert_eq!(run.read(2, NODES[2], live_with(|_| {})), Ok(()));
+        let mut run = self::run_with_consistency(Consistency::LocalQuorum, Consistency::LocalQuorum);
+        run.advance_ms(10_000).crash_and_restart(NODES[1], DiskLoss::Unsynced);
+        assert!(run.read(2, NODES[2], live_with(|_| {})).is_err(), "it was on all disks by then");
     }
 }

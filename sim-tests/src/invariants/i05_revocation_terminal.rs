@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use super::Invariant;
-use crate::oracle::{Custody, Oracle};
+use crate::oracle::{Oracle, Persistence};
 use crate::plan::{Action, NodeId, SessionId};
-use crate::record::{Answer, Happening, Shown};
+use crate::record::{ObservedState, RequestResult, RunEvent};
 
 /// Checks that a node neither serves nor modifies a session after it has acknowledged or reported the
 /// session's revocation. This also applies after a stale write or a restart.
@@ -13,42 +13,47 @@ use crate::record::{Answer, Happening, Shown};
 /// A node may forget a revocation only if it lost its disk, or lost power before the revocation was on disk.
 /// I6 checks the final state in that case.
 #[derive(Default)]
-pub(crate) struct RevocationTerminal {
-    known: BTreeMap<(NodeId, SessionId), Vec<Known>>,
+pub(crate) struct RevocationPermanence {
+    revocations: BTreeMap<(NodeId, SessionId), Vec<AppliedRevocation>>,
 }
 
 /// Evidence that a node has applied a revocation.
 #[derive(Clone, Copy)]
-struct Known {
-    custody: Custody,
+struct AppliedRevocation {
+    persistence: Persistence,
     /// The start and end time of the request or probe that provided the evidence, in microseconds.
     span_us: (u64, u64),
 }
 
-impl Invariant for RevocationTerminal {
+impl Invariant for RevocationPermanence {
     fn id(&self) -> &'static str {
         "I5"
     }
 
-    fn check(&mut self, at_us: u64, happening: &Happening, oracle: &Oracle) -> Result<(), String> {
-        match happening {
-            Happening::Answered { operation, again, answer } => {
-                let Some(call) = oracle.call((*operation, *again)) else { return Ok(()) };
-                let session = call.planned.session;
-                match answer {
-                    Answer::Acknowledged { node } | Answer::Partly { node }
-                        if call.planned.action == Action::Revoke =>
+    fn check(&mut self, at_us: u64, event: &RunEvent, oracle: &Oracle) -> Result<(), String> {
+        match event {
+            RunEvent::RequestCompleted { operation, is_retry, result } => {
+                let Some(tracked) = oracle.request((*operation, *is_retry)) else { return Ok(()) };
+                let session = tracked.planned.session;
+                match result {
+                    RequestResult::Acknowledged { node } | RequestResult::PartialSuccess { node }
+                        if tracked.planned.action == Action::Revoke =>
                     {
-                        let span_us = (call.invoked_us, at_us);
-                        self.revoked(*node, session, Known { custody: call.custody(), span_us }, oracle);
+                        let span_us = (tracked.sent_us, at_us);
+                        self.record_revocation(
+                            *node,
+                            session,
+                            AppliedRevocation { persistence: tracked.persistence(), span_us },
+                            oracle,
+                        );
                         Ok(())
                     }
                     // Skip retries, because a node responds to a retry with the result of the first request.
-                    Answer::Acknowledged { node } | Answer::Partly { node }
-                        if call.planned.action.shows_id() && !again =>
+                    RequestResult::Acknowledged { node } | RequestResult::PartialSuccess { node }
+                        if tracked.planned.action.presents_id() && !is_retry =>
                     {
-                        let span_us = (call.invoked_us, at_us);
-                        match self.knew(*node, session, span_us, oracle) {
+                        let span_us = (tracked.sent_us, at_us);
+                        match self.must_know_revocation(*node, session, span_us, oracle) {
                             true => Err(format!(
                                 "{node} applied request {operation} to {session} after it had applied the \
                                  revocation"
@@ -56,74 +61,84 @@ impl Invariant for RevocationTerminal {
                             false => Ok(()),
                         }
                     }
-                    Answer::Read { node, shown } => {
-                        self.shows(*node, session, shown, (call.invoked_us, at_us), oracle)
+                    RequestResult::Read { node, observed } => {
+                        self.check_state(*node, session, observed, (tracked.sent_us, at_us), oracle)
                     }
                     _ => Ok(()),
                 }
             }
-            Happening::Probed { node, session, shown, .. } => {
-                self.shows(*node, *session, shown, (oracle.probed_us_min(at_us), at_us), oracle)
+            RunEvent::SessionProbed { node, session, observed, .. } => {
+                self.check_state(*node, *session, observed, (oracle.probe_start_us_min(at_us), at_us), oracle)
             }
             _ => Ok(()),
         }
     }
 }
 
-impl RevocationTerminal {
-    fn revoked(&mut self, node: NodeId, session: SessionId, known: Known, oracle: &Oracle) {
-        let held = self.known.entry((node, session)).or_default();
+impl RevocationPermanence {
+    fn record_revocation(
+        &mut self,
+        node: NodeId,
+        session: SessionId,
+        revocation: AppliedRevocation,
+        oracle: &Oracle,
+    ) {
+        let evidence = self.revocations.entry((node, session)).or_default();
         // Drop the evidence for revocations that the node may have lost since. It must learn of those again.
-        let is_kept =
-            |known: &Known, until_us| oracle.nodes().keeps(node, known.custody, known.span_us, until_us);
-        held.retain(|earlier| is_kept(earlier, known.span_us.1));
+        let is_retained = |revocation: &AppliedRevocation, until_us| {
+            oracle.nodes().retains_write(node, revocation.persistence, revocation.span_us, until_us)
+        };
+        evidence.retain(|earlier| is_retained(earlier, revocation.span_us.1));
         // Keep only the earliest evidence of each persistence kind, because it is the first to reach the
         // disk.
-        if held.iter().all(|earlier| earlier.custody != known.custody) {
-            held.push(known);
+        if evidence.iter().all(|earlier| earlier.persistence != revocation.persistence) {
+            evidence.push(revocation);
         }
     }
 
     /// Returns whether a node applied the session's revocation before `from_us`, and must still have it at
     /// `until_us`.
-    fn knew(
+    fn must_know_revocation(
         &self,
         node: NodeId,
         session: SessionId,
         (from_us, until_us): (u64, u64),
         oracle: &Oracle,
     ) -> bool {
-        let known = self.known.get(&(node, session)).into_iter().flatten();
-        let mut known = known.filter(|known| known.span_us.1 < from_us);
-        known.any(|known| oracle.nodes().keeps(node, known.custody, known.span_us, until_us))
+        let revocation = self.revocations.get(&(node, session)).into_iter().flatten();
+        let mut revocation = revocation.filter(|revocation| revocation.span_us.1 < from_us);
+        revocation.any(|revocation| {
+            oracle.nodes().retains_write(node, revocation.persistence, revocation.span_us, until_us)
+        })
     }
 
-    fn shows(
+    fn check_state(
         &mut self,
         node: NodeId,
         session: SessionId,
-        shown: &Shown,
+        observed: &ObservedState,
         (from_us, at_us): (u64, u64),
         oracle: &Oracle,
     ) -> Result<(), String> {
-        match shown {
+        match observed {
             // Do not treat this as a revocation. A global logout may have caused it, and such a logout
             // applies only as long as the session keeps the same principal.
-            Shown::Revoked if oracle.may_be_logged_out(session) => {}
-            Shown::Revoked => {
+            ObservedState::Revoked if oracle.may_be_logged_out(session) => {}
+            ObservedState::Revoked => {
                 // The node may have received the revocation in a transferred record, so assume the weakest
                 // persistence.
-                let known = Known { custody: Custody::Taken, span_us: (from_us, at_us) };
-                self.revoked(node, session, known, oracle);
+                let revocation =
+                    AppliedRevocation { persistence: Persistence::Transferred, span_us: (from_us, at_us) };
+                self.record_revocation(node, session, revocation, oracle);
             }
-            Shown::Live(_) | Shown::Rotated => {
-                if self.knew(node, session, (from_us, at_us), oracle) {
+            ObservedState::Live(_) | ObservedState::Rotated => {
+                if self.must_know_revocation(node, session, (from_us, at_us), oracle) {
                     return Err(format!(
                         "{node} reports {session} as live after it had applied the revocation"
                     ));
                 }
             }
-            Shown::Absent | Shown::Partial => {}
+            ObservedState::Absent | ObservedState::Partial => {}
         }
         Ok(())
     }
@@ -131,91 +146,115 @@ impl RevocationTerminal {
 
 #[cfg(test)]
 mod tests {
-    use super::super::testing::{N, Run, call, live};
+    use super::super::testing::{NODES, TestRun, default_op, live_with};
     use super::*;
     use crate::plan::Fault;
-    use crate::record::LostDisk;
+    use crate::record::DiskLoss;
 
-    fn run() -> Run<RevocationTerminal> {
-        let mut run = planned();
-        run.made(0, N[0]);
+    fn run_with_session() -> TestRun<RevocationPermanence> {
+        let mut run = run_with_plan();
+        run.ack_write(0, NODES[0]);
         run
     }
 
-    fn planned() -> Run<RevocationTerminal> {
-        let plan = [call(Action::Create), call(Action::Revoke), call(Action::Read), call(Action::Read)];
-        Run::new(RevocationTerminal::default()).plans(&plan)
+    fn run_with_plan() -> TestRun<RevocationPermanence> {
+        let plan = [
+            default_op(Action::Create),
+            default_op(Action::Revoke),
+            default_op(Action::Read),
+            default_op(Action::Read),
+        ];
+        TestRun::new(RevocationPermanence::default()).with_operations(&plan)
     }
 
     #[test]
-    fn who_revoked_it_or_showed_it_revoked_shows_it_no_more() {
-        assert!(run().made(1, N[0]).read(2, N[0], live(|_| {})).is_err());
-        assert_eq!(run().made(1, N[0]).read(2, N[1], live(|_| {})), Ok(()), "another node");
-        let mut seen = run();
-        seen.made(1, N[0]).read(2, N[1], Shown::Revoked).unwrap();
-        assert!(seen.probe(N[1], live(|_| {}), 1).is_err());
+    fn rejects_live_session_on_node_that_knows_revocation() {
+        assert!(run_with_session().ack_write(1, NODES[0]).read(2, NODES[0], live_with(|_| {})).is_err());
+        assert_eq!(
+            run_with_session().ack_write(1, NODES[0]).read(2, NODES[1], live_with(|_| {})),
+            Ok(()),
+            "another node"
+        );
+        let mut seen = run_with_session();
+        seen.ack_write(1, NODES[0]).read(2, NODES[1], ObservedState::Revoked).unwrap();
+        assert!(seen.probe(NODES[1], live_with(|_| {}), 1).is_err());
     }
 
     #[test]
-    fn who_revoked_it_makes_no_change_of_it() {
-        let rotation = call(Action::Rotate { grace_ms: 0 });
-        let plan = [call(Action::Create), call(Action::Revoke), rotation];
-        let made = |node| {
-            let mut run = Run::new(RevocationTerminal::default()).plans(&plan);
-            run.made(0, N[0]).made(1, N[0]).done(2, Answer::Acknowledged { node })
+    fn rejects_write_on_node_that_applied_revocation() {
+        let rotation = default_op(Action::Rotate { grace_ms: 0 });
+        let plan = [default_op(Action::Create), default_op(Action::Revoke), rotation];
+        let rotate_on = |node| {
+            let mut run = TestRun::new(RevocationPermanence::default()).with_operations(&plan);
+            run.ack_write(0, NODES[0]).ack_write(1, NODES[0]).execute(2, RequestResult::Acknowledged { node })
         };
-        assert!(made(N[0]).is_err());
-        assert_eq!(made(N[1]), Ok(()), "another one need not know");
+        assert!(rotate_on(NODES[0]).is_err());
+        assert_eq!(rotate_on(NODES[1]), Ok(()), "another one need not know");
     }
 
     #[test]
-    fn a_read_that_began_before_may_show_it() {
-        let mut run = run();
-        run.invoke(2).made(1, N[0]);
-        assert_eq!(run.answer(2, Answer::Read { node: N[0], shown: live(|_| {}) }), Ok(()));
+    fn allows_live_result_for_read_concurrent_with_revocation() {
+        let mut run = run_with_session();
+        run.send(2).ack_write(1, NODES[0]);
+        assert_eq!(
+            run.complete(2, RequestResult::Read { node: NODES[0], observed: live_with(|_| {}) }),
+            Ok(())
+        );
     }
 
     #[test]
-    fn an_old_copy_of_the_disk_brings_it_back_only_if_it_was_made_before() {
+    fn only_backup_older_than_revocation_may_resurrect_session() {
         let restored = |fault| {
-            let copies = [Fault::BackupRestored { node: N[0] }, Fault::BackupRestored { node: N[0] }];
-            let mut run = planned().faults(&copies);
-            run.begin(0).after(10_000).made(0, N[0]).made(1, N[0]).after(10_000).begin(1).after(10_000);
-            run.crash(N[0], LostDisk::SinceBackup { fault });
-            run.read(2, N[0], live(|_| {}))
+            let copies = [Fault::BackupRestored { node: NODES[0] }, Fault::BackupRestored { node: NODES[0] }];
+            let mut run = run_with_plan().with_faults(&copies);
+            run.start_fault(0)
+                .advance_ms(10_000)
+                .ack_write(0, NODES[0])
+                .ack_write(1, NODES[0])
+                .advance_ms(10_000)
+                .start_fault(1)
+                .advance_ms(10_000);
+            run.crash_and_restart(NODES[0], DiskLoss::SinceBackup { fault });
+            run.read(2, NODES[0], live_with(|_| {}))
         };
         assert_eq!(restored(0), Ok(()));
         assert!(restored(1).is_err());
     }
 
     #[test]
-    fn who_learnt_it_again_after_a_loss_shows_it_no_more() {
+    fn rejects_live_session_after_node_relearns_lost_revocation() {
         let lost = || {
-            let mut run = run();
-            run.made(1, N[0]).probe(N[1], Shown::Revoked, 1).unwrap();
-            run.after(20_000).crash(N[1], LostDisk::All);
+            let mut run = run_with_session();
+            run.ack_write(1, NODES[0]).probe(NODES[1], ObservedState::Revoked, 1).unwrap();
+            run.advance_ms(20_000).crash_and_restart(NODES[1], DiskLoss::All);
             run
         };
-        assert_eq!(lost().read(2, N[1], live(|_| {})), Ok(()));
-        let mut again = lost();
-        again.probe(N[1], Shown::Revoked, 1).unwrap();
-        assert!(again.read(2, N[1], live(|_| {})).is_err());
+        assert_eq!(lost().read(2, NODES[1], live_with(|_| {})), Ok(()));
+        let mut relearned = lost();
+        relearned.probe(NODES[1], ObservedState::Revoked, 1).unwrap();
+        assert!(relearned.read(2, NODES[1], live_with(|_| {})).is_err());
         let mut between = lost();
-        between.invoke(2).crash(N[1], LostDisk::All);
-        between.answer(2, Answer::Read { node: N[1], shown: Shown::Revoked }).unwrap();
-        assert_eq!(between.read(3, N[1], live(|_| {})), Ok(()), "it may have said so before the loss");
+        between.send(2).crash_and_restart(NODES[1], DiskLoss::All);
+        between
+            .complete(2, RequestResult::Read { node: NODES[1], observed: ObservedState::Revoked })
+            .unwrap();
+        assert_eq!(
+            between.read(3, NODES[1], live_with(|_| {})),
+            Ok(()),
+            "it may have said so before the loss"
+        );
     }
 
     #[test]
-    fn a_restart_brings_it_back_only_if_it_was_not_on_the_disk() {
-        let mut young = run();
-        young.made(1, N[0]).crash(N[0], LostDisk::Unsynced);
-        assert_eq!(young.read(2, N[0], live(|_| {})), Ok(()));
-        let mut old = run();
-        old.made(1, N[0]).after(10_000).crash(N[0], LostDisk::Unsynced);
-        assert!(old.read(2, N[0], live(|_| {})).is_err());
-        let mut wiped = run();
-        wiped.made(1, N[0]).after(10_000).crash(N[0], LostDisk::All);
-        assert_eq!(wiped.read(2, N[0], live(|_| {})), Ok(()));
+    fn restart_may_lose_revocation_only_if_not_on_disk() {
+        let mut unsynced = run_with_session();
+        unsynced.ack_write(1, NODES[0]).crash_and_restart(NODES[0], DiskLoss::Unsynced);
+        assert_eq!(unsynced.read(2, NODES[0], live_with(|_| {})), Ok(()));
+        let mut persisted = run_with_session();
+        persisted.ack_write(1, NODES[0]).advance_ms(10_000).crash_and_restart(NODES[0], DiskLoss::Unsynced);
+        assert!(persisted.read(2, NODES[0], live_with(|_| {})).is_err());
+        let mut wiped = run_with_session();
+        wiped.ack_write(1, NODES[0]).advance_ms(10_000).crash_and_restart(NODES[0], DiskLoss::All);
+        assert_eq!(wiped.read(2, NODES[0], live_with(|_| {})), Ok(()));
     }
 }

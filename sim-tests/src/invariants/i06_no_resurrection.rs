@@ -1,9 +1,9 @@
 //! I6: an acknowledged revocation eventually takes effect on every node.
 
 use super::Invariant;
-use crate::oracle::{Call, Oracle};
+use crate::oracle::{Oracle, TrackedRequest};
 use crate::plan::{Action, SessionId};
-use crate::record::{Happening, Shown};
+use crate::record::{ObservedState, RunEvent};
 
 /// Checks that no replica ends the run with a live session whose revocation was acknowledged and durable.
 /// This includes replicas that had a long outage.
@@ -16,22 +16,24 @@ impl Invariant for NoResurrection {
         "I6"
     }
 
-    fn check(&mut self, _: u64, _: &Happening, _: &Oracle) -> Result<(), String> {
+    fn check(&mut self, _: u64, _: &RunEvent, _: &Oracle) -> Result<(), String> {
         Ok(())
     }
 
     fn finish(&mut self, oracle: &Oracle) -> Result<(), String> {
-        for (session, node, at_us, shown, _) in oracle.compared() {
-            let Some(revoke) = survivor(oracle, session) else { continue };
+        for (session, node, at_us, observed, _) in oracle.final_probes() {
+            let Some(revoke) = find_durable_revocation(oracle, session) else { continue };
             let operation = revoke.id.0;
-            match shown {
-                Shown::Live(_) | Shown::Rotated => {
+            match observed {
+                ObservedState::Live(_) | ObservedState::Rotated => {
                     return Err(format!(
                         "{node} reports {session} as live at the end of the run, but request {operation} \
                          revoked it"
                     ));
                 }
-                Shown::Absent if oracle.absolute_deadline_us_min(session).is_some_and(|us| at_us < us) => {
+                ObservedState::Absent
+                    if oracle.absolute_deadline_us_min(session).is_some_and(|us| at_us < us) =>
+                {
                     return Err(format!(
                         "{node} has lost the revocation of {session} by request {operation}"
                     ));
@@ -43,45 +45,52 @@ impl Invariant for NoResurrection {
     }
 }
 
-fn survivor(oracle: &Oracle, session: SessionId) -> Option<&Call> {
-    let mut effects = oracle.effects(session);
-    effects.find(|call| call.planned.action == Action::Revoke && oracle.must_survive(call))
+fn find_durable_revocation(oracle: &Oracle, session: SessionId) -> Option<&TrackedRequest> {
+    let mut effects = oracle.possible_writes(session);
+    effects.find(|request| request.planned.action == Action::Revoke && oracle.must_survive(request))
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::testing::{N, Run, call, live, synced};
+    use super::super::testing::{NODES, TestRun, default_op, live_with, synced_op};
     use super::*;
     use crate::plan::PlannedOperation;
-    use crate::record::{LostDisk, Phase};
+    use crate::record::{DiskLoss, Phase};
 
-    fn ended(revoke: PlannedOperation) -> Run<NoResurrection> {
-        let mut run = Run::new(NoResurrection).plans(&[synced(Action::Create), revoke]);
-        run.made(0, N[1]).made(1, N[0]).crash(N[0], LostDisk::Unsynced).phase(Phase::Comparison);
+    fn run_with_crash_after_revoke(revoke: PlannedOperation) -> TestRun<NoResurrection> {
+        let mut run = TestRun::new(NoResurrection).with_operations(&[synced_op(Action::Create), revoke]);
+        run.ack_write(0, NODES[1])
+            .ack_write(1, NODES[0])
+            .crash_and_restart(NODES[0], DiskLoss::Unsynced)
+            .enter_phase(Phase::Comparison);
         run
     }
 
-    fn shows(mut run: Run<NoResurrection>, shown: Shown) -> Result<(), String> {
-        run.probe(N[2], shown, 1).unwrap();
+    fn finish_with_state(mut run: TestRun<NoResurrection>, observed: ObservedState) -> Result<(), String> {
+        run.probe(NODES[2], observed, 1).unwrap();
         run.finish()
     }
 
     #[test]
-    fn a_kept_revocation_ends_the_session_for_all() {
-        let run = || ended(synced(Action::Revoke));
-        assert!(shows(run(), live(|_| {})).is_err());
-        assert!(shows(run(), Shown::Absent).is_err());
-        assert_eq!(shows(run(), Shown::Revoked), Ok(()));
+    fn durable_revocation_must_reach_every_replica() {
+        let run = || run_with_crash_after_revoke(synced_op(Action::Revoke));
+        assert!(finish_with_state(run(), live_with(|_| {})).is_err());
+        assert!(finish_with_state(run(), ObservedState::Absent).is_err());
+        assert_eq!(finish_with_state(run(), ObservedState::Revoked), Ok(()));
         let mut late = run();
-        late.after(3_600_000);
-        assert_eq!(shows(late, Shown::Absent), Ok(()));
+        late.advance_ms(3_600_000);
+        assert_eq!(finish_with_state(late, ObservedState::Absent), Ok(()));
     }
 
     #[test]
-    fn one_that_was_lost_with_its_node_or_never_acknowledged_may_not_hold() {
-        assert_eq!(shows(ended(call(Action::Revoke)), live(|_| {})), Ok(()));
-        let mut run = Run::new(NoResurrection).plans(&[synced(Action::Create), synced(Action::Revoke)]);
-        run.made(0, N[1]).unknown(1).phase(Phase::Comparison);
-        assert_eq!(shows(run, live(|_| {})), Ok(()));
+    fn allows_live_session_after_lost_or_unacknowledged_revocation() {
+        assert_eq!(
+            finish_with_state(run_with_crash_after_revoke(default_op(Action::Revoke)), live_with(|_| {})),
+            Ok(())
+        );
+        let mut run = TestRun::new(NoResurrection)
+            .with_operations(&[synced_op(Action::Create), synced_op(Action::Revoke)]);
+        run.ack_write(0, NODES[1]).time_out(1).enter_phase(Phase::Comparison);
+        assert_eq!(finish_with_state(run, live_with(|_| {})), Ok(()));
     }
 }

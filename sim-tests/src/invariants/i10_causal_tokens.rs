@@ -1,9 +1,9 @@
 //! I10: a request with a causal token sees the token's writes, or fails with `NOT_YET`.
 
 use super::Invariant;
-use crate::oracle::{Look, Oracle};
-use crate::plan::Token;
-use crate::record::{Happening, Shown};
+use crate::oracle::{Oracle, SessionObservation};
+use crate::plan::TokenChoice;
+use crate::record::{ObservedState, RunEvent};
 
 /// Checks that a request with a causal token sees the token's writes on any node in any region, even after
 /// crashes.
@@ -17,18 +17,23 @@ impl Invariant for CausalTokens {
         "I10"
     }
 
-    fn check(&mut self, at_us: u64, happening: &Happening, oracle: &Oracle) -> Result<(), String> {
-        let Happening::Answered { operation, again, .. } = happening else { return Ok(()) };
-        let Some(call) = oracle.call((*operation, *again)) else { return Ok(()) };
-        if matches!(call.planned.token, Token::None | Token::Forged) {
+    fn check(&mut self, at_us: u64, event: &RunEvent, oracle: &Oracle) -> Result<(), String> {
+        let RunEvent::RequestCompleted { operation, is_retry, .. } = event else { return Ok(()) };
+        let Some(request) = oracle.request((*operation, *is_retry)) else { return Ok(()) };
+        if matches!(request.planned.token, TokenChoice::None | TokenChoice::Forged) {
             return Ok(());
         }
-        match oracle.shown_by(call) {
-            None | Some((_, Shown::Partial)) => Ok(()),
-            Some((node, shown)) => {
-                let look =
-                    Look { session: call.planned.session, shown, by: call.shows, node, until_us: at_us };
-                oracle.check_look(look, &call.covered)
+        match oracle.state_observed_by(request) {
+            None | Some((_, ObservedState::Partial)) => Ok(()),
+            Some((node, observed)) => {
+                let observation = SessionObservation {
+                    session: request.planned.session,
+                    observed,
+                    presented_id: request.presented_id,
+                    node,
+                    until_us: at_us,
+                };
+                oracle.check_observation(observation, &request.token_writes)
             }
         }
     }
@@ -36,60 +41,70 @@ impl Invariant for CausalTokens {
 
 #[cfg(test)]
 mod tests {
-    use super::super::testing::{N, Run, call, live};
+    use super::super::testing::{NODES, TestRun, default_op, live_with};
     use super::*;
     use crate::plan::{Action, PlannedOperation};
-    use crate::record::{Answer, LostDisk, Refusal};
+    use crate::record::{DiskLoss, Rejection, RequestResult};
 
     const SET: Action = Action::Set { field: 1 };
 
-    fn with_token(token: Token, action: Action) -> PlannedOperation {
-        PlannedOperation { token, ..call(action) }
+    fn op_with_token(token: TokenChoice, action: Action) -> PlannedOperation {
+        PlannedOperation { token, ..default_op(action) }
     }
 
-    fn run(token: Token) -> Run<CausalTokens> {
-        let read = with_token(token, Action::Read);
-        let plan = [call(Action::Create), with_token(Token::Own, SET), read, read];
-        let mut run = Run::new(CausalTokens).plans(&plan);
-        run.made(0, N[0]).made(1, N[0]);
+    fn run_with_token(token: TokenChoice) -> TestRun<CausalTokens> {
+        let read = op_with_token(token, Action::Read);
+        let plan = [default_op(Action::Create), op_with_token(TokenChoice::Own, SET), read, read];
+        let mut run = TestRun::new(CausalTokens).with_operations(&plan);
+        run.ack_write(0, NODES[0]).ack_write(1, NODES[0]);
         run
     }
 
-    fn fresh() -> Shown {
-        live(|content| drop(content.attributes.insert("a1".into(), "v1".into())))
+    fn up_to_date_state() -> ObservedState {
+        live_with(|content| drop(content.attributes.insert("a1".into(), "v1".into())))
     }
 
     #[test]
-    fn a_client_reads_its_writes_anywhere_or_is_told_not_yet() {
-        for token in [Token::Own, Token::Newest] {
-            assert!(run(token).read(2, N[1], live(|_| {})).is_err());
-            assert!(run(token).read(2, N[1], Shown::Absent).is_err());
-            assert!(run(token).refused(2, Refusal::NotFound).is_err());
-            assert!(run(token).crash(N[0], LostDisk::All).read(2, N[1], live(|_| {})).is_err());
-            assert_eq!(run(token).read(2, N[1], fresh()), Ok(()));
-            assert_eq!(run(token).refused(2, Refusal::NotYet), Ok(()));
+    fn token_read_must_see_own_writes_or_fail_with_not_yet() {
+        for token in [TokenChoice::Own, TokenChoice::Newest] {
+            assert!(run_with_token(token).read(2, NODES[1], live_with(|_| {})).is_err());
+            assert!(run_with_token(token).read(2, NODES[1], ObservedState::Absent).is_err());
+            assert!(run_with_token(token).reject(2, Rejection::NotFound).is_err());
+            assert!(
+                run_with_token(token)
+                    .crash_and_restart(NODES[0], DiskLoss::All)
+                    .read(2, NODES[1], live_with(|_| {}))
+                    .is_err()
+            );
+            assert_eq!(run_with_token(token).read(2, NODES[1], up_to_date_state()), Ok(()));
+            assert_eq!(run_with_token(token).reject(2, Rejection::NotYet), Ok(()));
         }
-        assert_eq!(run(Token::None).read(2, N[1], live(|_| {})), Ok(()));
+        assert_eq!(run_with_token(TokenChoice::None).read(2, NODES[1], live_with(|_| {})), Ok(()));
     }
 
     #[test]
-    fn a_write_that_timed_out_is_in_no_token_until_it_is_read() {
-        let read = with_token(Token::Own, Action::Read);
-        let plan = [call(Action::Create), call(SET), read, read];
-        let mut run = Run::new(CausalTokens).plans(&plan);
-        run.made(0, N[0]).unknown(1);
-        assert_eq!(run.read(2, N[0], live(|_| {})), Ok(()));
-        assert_eq!(run.read(2, N[0], fresh()), Ok(()));
-        assert!(run.read(3, N[1], live(|_| {})).is_err(), "reads do not go back");
+    fn token_covers_timed_out_write_only_after_it_is_read() {
+        let read = op_with_token(TokenChoice::Own, Action::Read);
+        let plan = [default_op(Action::Create), default_op(SET), read, read];
+        let mut run = TestRun::new(CausalTokens).with_operations(&plan);
+        run.ack_write(0, NODES[0]).time_out(1);
+        assert_eq!(run.read(2, NODES[0], live_with(|_| {})), Ok(()));
+        assert_eq!(run.read(2, NODES[0], up_to_date_state()), Ok(()));
+        assert!(run.read(3, NODES[1], live_with(|_| {})).is_err(), "reads do not go back");
     }
 
     #[test]
-    fn a_later_write_may_have_replaced_it() {
-        let plan = [call(Action::Create), call(SET), call(SET), with_token(Token::Own, Action::Read)];
-        let mut run = Run::new(CausalTokens).plans(&plan);
-        run.made(0, N[0]).made(1, N[0]).invoke(2);
-        let newer = live(|content| drop(content.attributes.insert("a1".into(), "v2".into())));
-        assert_eq!(run.read(3, N[1], newer), Ok(()));
-        run.answer(2, Answer::Acknowledged { node: N[1] }).unwrap();
+    fn token_read_may_return_newer_value() {
+        let plan = [
+            default_op(Action::Create),
+            default_op(SET),
+            default_op(SET),
+            op_with_token(TokenChoice::Own, Action::Read),
+        ];
+        let mut run = TestRun::new(CausalTokens).with_operations(&plan);
+        run.ack_write(0, NODES[0]).ack_write(1, NODES[0]).send(2);
+        let newer = live_with(|content| drop(content.attributes.insert("a1".into(), "v2".into())));
+        assert_eq!(run.read(3, NODES[1], newer), Ok(()));
+        run.complete(2, RequestResult::Acknowledged { node: NODES[1] }).unwrap();
     }
 }

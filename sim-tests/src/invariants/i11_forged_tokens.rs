@@ -2,8 +2,8 @@
 
 use super::Invariant;
 use crate::oracle::Oracle;
-use crate::plan::Token;
-use crate::record::{Answer, Happening, Refusal};
+use crate::plan::TokenChoice;
+use crate::record::{Rejection, RequestResult, RunEvent};
 
 /// Checks that no request with a forged token is served. The other invariants check that such a token does
 /// not affect other requests.
@@ -14,15 +14,17 @@ impl Invariant for ForgedTokens {
         "I11"
     }
 
-    fn check(&mut self, _: u64, happening: &Happening, oracle: &Oracle) -> Result<(), String> {
-        let Happening::Answered { operation, again, answer } = happening else { return Ok(()) };
-        let Some(call) = oracle.call((*operation, *again)) else { return Ok(()) };
-        let is_let_in = match answer {
-            Answer::Acknowledged { .. } | Answer::Partly { .. } | Answer::Read { .. } => true,
-            Answer::Refused(refusal) => matches!(refusal, Refusal::AlreadyExists),
-            Answer::Unknown => false,
+    fn check(&mut self, _: u64, event: &RunEvent, oracle: &Oracle) -> Result<(), String> {
+        let RunEvent::RequestCompleted { operation, is_retry, result } = event else { return Ok(()) };
+        let Some(request) = oracle.request((*operation, *is_retry)) else { return Ok(()) };
+        let was_served = match result {
+            RequestResult::Acknowledged { .. }
+            | RequestResult::PartialSuccess { .. }
+            | RequestResult::Read { .. } => true,
+            RequestResult::Rejected(rejection) => matches!(rejection, Rejection::AlreadyExists),
+            RequestResult::Unknown => false,
         };
-        if call.planned.token == Token::Forged && is_let_in {
+        if request.planned.token == TokenChoice::Forged && was_served {
             return Err(format!("request {operation} was served although its causal token was forged"));
         }
         Ok(())
@@ -31,19 +33,19 @@ impl Invariant for ForgedTokens {
 
 #[cfg(test)]
 mod tests {
-    use super::super::testing::{N, Run, call, live};
+    use super::super::testing::{NODES, TestRun, default_op, live_with};
     use super::*;
     use crate::plan::{Action, PlannedOperation};
 
     #[test]
-    fn it_is_told_not_yet() {
-        let forged = |action| PlannedOperation { token: Token::Forged, ..call(action) };
-        let plan = [call(Action::Create), forged(Action::Read), forged(Action::Touch)];
-        let mut run = Run::new(ForgedTokens).plans(&plan);
-        run.made(0, N[0]);
-        assert_eq!(run.refused(1, Refusal::NotYet), Ok(()));
-        assert_eq!(run.done(2, Answer::Unknown), Ok(()));
-        assert!(run.read(1, N[0], live(|_| {})).is_err());
-        assert!(run.done(2, Answer::Acknowledged { node: N[0] }).is_err());
+    fn rejects_served_request_with_forged_token() {
+        let forged = |action| PlannedOperation { token: TokenChoice::Forged, ..default_op(action) };
+        let plan = [default_op(Action::Create), forged(Action::Read), forged(Action::Touch)];
+        let mut run = TestRun::new(ForgedTokens).with_operations(&plan);
+        run.ack_write(0, NODES[0]);
+        assert_eq!(run.reject(1, Rejection::NotYet), Ok(()));
+        assert_eq!(run.execute(2, RequestResult::Unknown), Ok(()));
+        assert!(run.read(1, NODES[0], live_with(|_| {})).is_err());
+        assert!(run.execute(2, RequestResult::Acknowledged { node: NODES[0] }).is_err());
     }
 }

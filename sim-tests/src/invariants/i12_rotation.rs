@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use super::Invariant;
-use crate::oracle::{Call, CallId, Fate, IdLook, Oracle};
+use crate::oracle::{IdObservation, Oracle, RequestId, RequestStatus, TrackedRequest};
 use crate::plan::{Action, NodeId, SessionId};
-use crate::record::{Content, Happening, IdName, Refusal, Shown};
+use crate::record::{IdVersion, ObservedContent, ObservedState, Rejection, RunEvent};
 
 /// Checks which session IDs nodes accept after rotations.
 ///
@@ -22,25 +22,27 @@ impl Invariant for Rotation {
         "I12"
     }
 
-    fn check(&mut self, at_us: u64, happening: &Happening, oracle: &Oracle) -> Result<(), String> {
-        match happening {
-            Happening::Answered { operation, again, .. } => {
-                let call = oracle.call((*operation, *again));
-                call.filter(|call| call.planned.action.shows_id())
-                    .map_or(Ok(()), |call| answered(call, at_us, oracle))
+    fn check(&mut self, at_us: u64, event: &RunEvent, oracle: &Oracle) -> Result<(), String> {
+        match event {
+            RunEvent::RequestCompleted { operation, is_retry, .. } => {
+                let request = oracle.request((*operation, *is_retry));
+                request
+                    .filter(|request| request.planned.action.presents_id())
+                    .map_or(Ok(()), |request| check_response(request, at_us, oracle))
             }
-            Happening::Probed { node, session, shown: Shown::Live(content), .. } => {
-                let held = oracle.made_at(*session, *node, oracle.probed_us_min(at_us), at_us);
-                shows(*node, *session, content, &held, oracle)
+            RunEvent::SessionProbed { node, session, observed: ObservedState::Live(content), .. } => {
+                let required =
+                    oracle.retained_local_writes(*session, *node, oracle.probe_start_us_min(at_us), at_us);
+                check_reported_id(*node, *session, content, &required, oracle)
             }
             _ => Ok(()),
         }
     }
 
     fn finish(&mut self, oracle: &Oracle) -> Result<(), String> {
-        for (session, node, _, shown, _) in oracle.compared() {
-            if let Shown::Live(content) = shown {
-                shows(node, session, content, &oracle.survivors(session), oracle)?;
+        for (session, node, _, observed, _) in oracle.final_probes() {
+            if let ObservedState::Live(content) = observed {
+                check_reported_id(node, session, content, &oracle.durable_writes(session), oracle)?;
             }
         }
         Ok(())
@@ -48,180 +50,265 @@ impl Invariant for Rotation {
 }
 
 /// Checks that a node was allowed to accept or reject the session ID that a request presented.
-fn answered(call: &Call, at_us: u64, oracle: &Oracle) -> Result<(), String> {
-    let session = call.planned.session;
-    let look = IdLook { session, id: call.shows, span_us: (call.invoked_us, at_us) };
-    match &call.fate {
-        Fate::Read(node, Shown::Live(content)) => {
-            let mut held = held(call, *node, at_us, oracle);
-            held.extend(oracle.seen_by_quorum(call, *node));
-            let accepted = oracle.check_accepted(look, &held);
-            accepted.map_err(|what| format!("{node}: {what}"))?;
-            shows(*node, session, content, &held, oracle)
+fn check_response(request: &TrackedRequest, at_us: u64, oracle: &Oracle) -> Result<(), String> {
+    let session = request.planned.session;
+    let observation = IdObservation { session, id: request.presented_id, span_us: (request.sent_us, at_us) };
+    match &request.status {
+        RequestStatus::Read(node, ObservedState::Live(content)) => {
+            let mut held = required_writes(request, *node, at_us, oracle);
+            held.extend(oracle.writes_visible_to_quorum(request, *node));
+            let accepted = oracle.check_id_accepted(observation, &held);
+            accepted.map_err(|detail| format!("{node}: {detail}"))?;
+            check_reported_id(*node, session, content, &held, oracle)
         }
         // Skip retries, because a node responds to a retry with the result of the first request.
-        Fate::Acknowledged(node) | Fate::Partly(node) if !call.id.1 && !may_find_done(call, oracle) => {
-            let accepted = oracle.check_accepted(look, &held(call, *node, at_us, oracle));
-            accepted.map_err(|what| format!("{node} applied request {}: {what}", call.id.0))
+        RequestStatus::Acknowledged(node) | RequestStatus::PartialSuccess(node)
+            if !request.id.1 && !may_be_redundant_revocation(request, oracle) =>
+        {
+            let accepted =
+                oracle.check_id_accepted(observation, &required_writes(request, *node, at_us, oracle));
+            accepted.map_err(|detail| format!("{node} applied request {}: {detail}", request.id.0))
         }
-        Fate::Read(_, Shown::Rotated) | Fate::Refused(Refusal::Rotated) => oracle.check_refused(look),
-        Fate::Refused(Refusal::AlreadyRotated) => oracle.check_rotated(session, call.shows),
+        RequestStatus::Read(_, ObservedState::Rotated) | RequestStatus::Rejected(Rejection::Rotated) => {
+            oracle.check_id_rejected(observation)
+        }
+        RequestStatus::Rejected(Rejection::AlreadyRotated) => {
+            oracle.check_id_replaced(session, request.presented_id)
+        }
         _ => Ok(()),
     }
 }
 
 /// Returns the writes that the responding node must have: its own earlier writes, and those that the
 /// request's token covers.
-fn held(call: &Call, node: NodeId, at_us: u64, oracle: &Oracle) -> BTreeSet<CallId> {
-    let mut held = oracle.made_at(call.planned.session, node, call.invoked_us, at_us);
-    held.extend(&call.covered);
-    held
+fn required_writes(
+    request: &TrackedRequest,
+    node: NodeId,
+    at_us: u64,
+    oracle: &Oracle,
+) -> BTreeSet<RequestId> {
+    let mut writes = oracle.retained_local_writes(request.planned.session, node, request.sent_us, at_us);
+    writes.extend(&request.token_writes);
+    writes
 }
 
 /// Returns whether a revocation may have found the session already revoked. A revoked session keeps no IDs,
 /// so the presented ID cannot be checked.
-fn may_find_done(call: &Call, oracle: &Oracle) -> bool {
-    let is_revoke = |call: &Call| call.planned.action == Action::Revoke;
-    is_revoke(call)
-        && oracle.effects(call.planned.session).any(|other| is_revoke(other) && other.id.0 != call.id.0)
+fn may_be_redundant_revocation(request: &TrackedRequest, oracle: &Oracle) -> bool {
+    let is_revoke = |request: &TrackedRequest| request.planned.action == Action::Revoke;
+    is_revoke(request)
+        && oracle
+            .possible_writes(request.planned.session)
+            .any(|other| is_revoke(other) && other.id.0 != request.id.0)
 }
 
 /// Checks the current ID that a node reports for a session, if the content includes one.
-fn shows(
+fn check_reported_id(
     node: NodeId,
     session: SessionId,
-    content: &Content,
-    held: &BTreeSet<CallId>,
+    content: &ObservedContent,
+    required: &BTreeSet<RequestId>,
     oracle: &Oracle,
 ) -> Result<(), String> {
     let current = content.id.filter(|_| oracle.is_planned(session));
-    let check = |id: IdName| oracle.check_current(session, id, held);
-    current.map_or(Ok(()), check).map_err(|what| format!("{node}: {what}"))
+    let check = |id: IdVersion| oracle.check_current_id(session, id, required);
+    current.map_or(Ok(()), check).map_err(|detail| format!("{node}: {detail}"))
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::testing::{N, Run, call, live, synced};
+    use super::super::testing::{NODES, TestRun, default_op, live_with, synced_op};
     use super::*;
-    use crate::plan::{PlannedOperation, Token};
-    use crate::record::{Answer, LostDisk, Phase};
+    use crate::plan::{PlannedOperation, TokenChoice};
+    use crate::record::{DiskLoss, Phase, RequestResult};
 
-    const FIRST: IdName = IdName::First;
-    const AT_ONCE: Action = Action::Rotate { grace_ms: 0 };
-    const ROUTINE: Action = Action::Rotate { grace_ms: 1_000 };
+    const ORIGINAL_ID: IdVersion = IdVersion::Original;
+    const ROTATE_WITHOUT_GRACE: Action = Action::Rotate { grace_ms: 0 };
+    const ROTATE_WITH_GRACE: Action = Action::Rotate { grace_ms: 1_000 };
 
     /// Returns a run whose session was created on node 0. Operations 1 and 2 are rotations, 3 is a read, 4 is
     /// a touch, and 5 is a read with a causal token.
-    fn run(first: Action, second: Action) -> Run<Rotation> {
-        let read = call(Action::Read);
-        let by_token = PlannedOperation { token: Token::Newest, ..read };
-        let touch = call(Action::Touch);
-        let plan = [synced(Action::Create), synced(first), synced(second), read, touch, by_token];
-        let mut run = Run::new(Rotation).plans(&plan);
-        run.made(0, N[0]);
+    fn run_with_rotations(first: Action, second: Action) -> TestRun<Rotation> {
+        let read = default_op(Action::Read);
+        let by_token = PlannedOperation { token: TokenChoice::Newest, ..read };
+        let touch = default_op(Action::Touch);
+        let plan = [synced_op(Action::Create), synced_op(first), synced_op(second), read, touch, by_token];
+        let mut run = TestRun::new(Rotation).with_operations(&plan);
+        run.ack_write(0, NODES[0]);
         run
     }
 
-    fn of(id: IdName) -> Shown {
-        live(|content| content.id = Some(id))
+    fn live_with_id(id: IdVersion) -> ObservedState {
+        live_with(|content| content.id = Some(id))
     }
 
-    fn alias() -> Shown {
-        live(|_| {})
-    }
-
-    #[test]
-    fn what_was_replaced_at_once_is_served_by_nobody_who_knows() {
-        let one = || {
-            let mut run = run(AT_ONCE, AT_ONCE);
-            run.made(1, N[0]);
-            run
-        };
-        assert!(one().read(3, N[0], alias()).unwrap_err().contains("request 1"));
-        assert!(one().done(4, Answer::Acknowledged { node: N[0] }).is_err(), "no write slips in");
-        assert!(one().read(5, N[1], alias()).is_err(), "the token names the rotation");
-        assert_eq!(one().read(3, N[1], alias()), Ok(()), "another node need not know");
-        assert_eq!(one().read(3, N[0], Shown::Rotated), Ok(()));
-        assert_eq!(one().refused(3, Refusal::Rotated), Ok(()));
-        assert_eq!(one().by(IdName::Of(1)).read(3, N[0], of(IdName::Of(1))), Ok(()));
-        assert_eq!(one().crash(N[0], LostDisk::All).read(3, N[0], alias()), Ok(()), "it was lost");
-        let mut began_before = run(AT_ONCE, AT_ONCE);
-        began_before.invoke(3).made(1, N[0]);
-        assert_eq!(began_before.answer(3, Answer::Read { node: N[0], shown: alias() }), Ok(()));
+    fn live_with_unknown_id() -> ObservedState {
+        live_with(|_| {})
     }
 
     #[test]
-    fn a_second_rotation_kills_all_before_it() {
-        let two = || {
-            let mut run = run(ROUTINE, AT_ONCE);
-            run.made(1, N[0]).by(IdName::Of(1)).made(2, N[0]);
+    fn node_with_rotation_must_not_accept_id_replaced_without_grace() {
+        let rotated_once = || {
+            let mut run = run_with_rotations(ROTATE_WITHOUT_GRACE, ROTATE_WITHOUT_GRACE);
+            run.ack_write(1, NODES[0]);
             run
         };
-        for dead in [FIRST, IdName::Of(1)] {
-            assert!(two().by(dead).read(3, N[0], alias()).is_err());
-            assert!(two().probe(N[0], of(dead), 1).is_err());
+        assert!(rotated_once().read(3, NODES[0], live_with_unknown_id()).unwrap_err().contains("request 1"));
+        assert!(
+            rotated_once().execute(4, RequestResult::Acknowledged { node: NODES[0] }).is_err(),
+            "no write slips in"
+        );
+        assert!(
+            rotated_once().read(5, NODES[1], live_with_unknown_id()).is_err(),
+            "the token names the rotation"
+        );
+        assert_eq!(
+            rotated_once().read(3, NODES[1], live_with_unknown_id()),
+            Ok(()),
+            "another node need not know"
+        );
+        assert_eq!(rotated_once().read(3, NODES[0], ObservedState::Rotated), Ok(()));
+        assert_eq!(rotated_once().reject(3, Rejection::Rotated), Ok(()));
+        assert_eq!(
+            rotated_once().present_id(IdVersion::FromRotation(1)).read(
+                3,
+                NODES[0],
+                live_with_id(IdVersion::FromRotation(1))
+            ),
+            Ok(())
+        );
+        assert_eq!(
+            rotated_once().crash_and_restart(NODES[0], DiskLoss::All).read(
+                3,
+                NODES[0],
+                live_with_unknown_id()
+            ),
+            Ok(()),
+            "it was lost"
+        );
+        let mut began_before = run_with_rotations(ROTATE_WITHOUT_GRACE, ROTATE_WITHOUT_GRACE);
+        began_before.send(3).ack_write(1, NODES[0]);
+        assert_eq!(
+            began_before
+                .complete(3, RequestResult::Read { node: NODES[0], observed: live_with_unknown_id() }),
+            Ok(())
+        );
+    }
+
+    #[test]
+    fn rotation_without_grace_invalidates_all_earlier_ids() {
+        let rotated_twice = || {
+            let mut run = run_with_rotations(ROTATE_WITH_GRACE, ROTATE_WITHOUT_GRACE);
+            run.ack_write(1, NODES[0]).present_id(IdVersion::FromRotation(1)).ack_write(2, NODES[0]);
+            run
+        };
+        for replaced_id in [ORIGINAL_ID, IdVersion::FromRotation(1)] {
+            assert!(
+                rotated_twice().present_id(replaced_id).read(3, NODES[0], live_with_unknown_id()).is_err()
+            );
+            assert!(rotated_twice().probe(NODES[0], live_with_id(replaced_id), 1).is_err());
         }
-        assert_eq!(two().by(IdName::Of(2)).read(3, N[0], of(IdName::Of(2))), Ok(()));
+        assert_eq!(
+            rotated_twice().present_id(IdVersion::FromRotation(2)).read(
+                3,
+                NODES[0],
+                live_with_id(IdVersion::FromRotation(2))
+            ),
+            Ok(())
+        );
     }
 
     #[test]
-    fn a_grace_lasts_as_long_as_it_was_left() {
-        let one = || {
-            let mut run = run(ROUTINE, ROUTINE);
-            run.made(1, N[0]);
+    fn old_id_is_valid_only_during_grace_period() {
+        let rotated_once = || {
+            let mut run = run_with_rotations(ROTATE_WITH_GRACE, ROTATE_WITH_GRACE);
+            run.ack_write(1, NODES[0]);
             run
         };
-        assert_eq!(one().read(3, N[0], alias()), Ok(()));
-        assert_eq!(one().done(4, Answer::Acknowledged { node: N[0] }), Ok(()));
-        assert!(one().read(3, N[0], Shown::Rotated).unwrap_err().contains("before that ID's grace"));
-        assert!(one().after(2_000).read(3, N[0], alias()).is_err());
-        assert_eq!(one().after(2_000).read(3, N[0], Shown::Rotated), Ok(()));
-        assert_eq!(one().refused(2, Refusal::AlreadyRotated), Ok(()));
-        assert!(one().probe(N[0], of(FIRST), 1).is_err(), "it is an alias, not the session's id");
+        assert_eq!(rotated_once().read(3, NODES[0], live_with_unknown_id()), Ok(()));
+        assert_eq!(rotated_once().execute(4, RequestResult::Acknowledged { node: NODES[0] }), Ok(()));
+        assert!(
+            rotated_once()
+                .read(3, NODES[0], ObservedState::Rotated)
+                .unwrap_err()
+                .contains("before that ID's grace")
+        );
+        assert!(rotated_once().advance_ms(2_000).read(3, NODES[0], live_with_unknown_id()).is_err());
+        assert_eq!(rotated_once().advance_ms(2_000).read(3, NODES[0], ObservedState::Rotated), Ok(()));
+        assert_eq!(rotated_once().reject(2, Rejection::AlreadyRotated), Ok(()));
+        assert!(
+            rotated_once().probe(NODES[0], live_with_id(ORIGINAL_ID), 1).is_err(),
+            "it is an alias, not the session's id"
+        );
     }
 
     #[test]
-    fn of_two_at_the_same_time_one_without_grace_wins() {
-        let raced = |first, second, held| {
-            let mut run = run(first, second);
-            run.made(1, N[0]).made(2, N[3]).phase(Phase::Comparison);
-            run.probe(N[1], of(held), 1)?;
+    fn concurrent_rotation_without_grace_wins() {
+        let raced = |first, second, winner| {
+            let mut run = run_with_rotations(first, second);
+            run.ack_write(1, NODES[0]).ack_write(2, NODES[3]).enter_phase(Phase::Comparison);
+            run.probe(NODES[1], live_with_id(winner), 1)?;
             run.finish()
         };
-        for held in [1, 2] {
-            assert_eq!(raced(AT_ONCE, AT_ONCE, IdName::Of(held)), Ok(()), "either may");
-            assert_eq!(raced(ROUTINE, ROUTINE, IdName::Of(held)), Ok(()), "either may");
+        for winner in [1, 2] {
+            assert_eq!(
+                raced(ROTATE_WITHOUT_GRACE, ROTATE_WITHOUT_GRACE, IdVersion::FromRotation(winner)),
+                Ok(()),
+                "either may"
+            );
+            assert_eq!(
+                raced(ROTATE_WITH_GRACE, ROTATE_WITH_GRACE, IdVersion::FromRotation(winner)),
+                Ok(()),
+                "either may"
+            );
         }
-        assert_eq!(raced(AT_ONCE, ROUTINE, IdName::Of(1)), Ok(()));
-        assert!(raced(AT_ONCE, ROUTINE, IdName::Of(2)).is_err());
-        assert!(raced(ROUTINE, ROUTINE, FIRST).is_err());
-        assert!(raced(AT_ONCE, AT_ONCE, IdName::Of(4)).unwrap_err().contains("no request generated"));
+        assert_eq!(raced(ROTATE_WITHOUT_GRACE, ROTATE_WITH_GRACE, IdVersion::FromRotation(1)), Ok(()));
+        assert!(raced(ROTATE_WITHOUT_GRACE, ROTATE_WITH_GRACE, IdVersion::FromRotation(2)).is_err());
+        assert!(raced(ROTATE_WITH_GRACE, ROTATE_WITH_GRACE, ORIGINAL_ID).is_err());
+        assert!(
+            raced(ROTATE_WITHOUT_GRACE, ROTATE_WITHOUT_GRACE, IdVersion::FromRotation(4))
+                .unwrap_err()
+                .contains("no request generated")
+        );
     }
 
     #[test]
-    fn a_rotation_that_was_made_twice_may_have_beaten_what_came_after_the_first() {
-        let mut run = run(AT_ONCE, AT_ONCE);
-        run.made(1, N[0]).again(1, Answer::Acknowledged { node: N[3] }).unwrap();
-        run.by(IdName::Of(1)).made(2, N[0]).phase(Phase::Comparison);
-        run.probe(N[1], of(IdName::Of(1)), 1).unwrap();
+    fn rotation_applied_twice_may_win_over_later_rotation() {
+        let mut run = run_with_rotations(ROTATE_WITHOUT_GRACE, ROTATE_WITHOUT_GRACE);
+        run.ack_write(1, NODES[0]).retry(1, RequestResult::Acknowledged { node: NODES[3] }).unwrap();
+        run.present_id(IdVersion::FromRotation(1)).ack_write(2, NODES[0]).enter_phase(Phase::Comparison);
+        run.probe(NODES[1], live_with_id(IdVersion::FromRotation(1)), 1).unwrap();
         assert_eq!(run.finish(), Ok(()));
     }
 
     #[test]
-    fn an_id_that_nothing_replaced_is_not_taken_for_replaced() {
-        for said in [Shown::Rotated, Shown::Absent] {
-            assert_eq!(run(AT_ONCE, AT_ONCE).read(3, N[0], said.clone()).is_err(), said == Shown::Rotated);
+    fn unreplaced_id_must_not_be_reported_as_rotated() {
+        for reported in [ObservedState::Rotated, ObservedState::Absent] {
+            assert_eq!(
+                run_with_rotations(ROTATE_WITHOUT_GRACE, ROTATE_WITHOUT_GRACE)
+                    .read(3, NODES[0], reported.clone())
+                    .is_err(),
+                reported == ObservedState::Rotated
+            );
         }
-        assert!(run(AT_ONCE, AT_ONCE).refused(4, Refusal::Rotated).is_err());
-        assert!(run(AT_ONCE, AT_ONCE).refused(1, Refusal::AlreadyRotated).is_err());
-        let mut refused = run(AT_ONCE, AT_ONCE);
-        refused.refused(1, Refusal::Unavailable).unwrap();
-        assert!(refused.refused(4, Refusal::Rotated).is_err(), "it was never made");
-        let mut unknown = run(AT_ONCE, AT_ONCE);
-        unknown.unknown(1);
-        assert_eq!(unknown.refused(4, Refusal::Rotated), Ok(()));
-        let mut after = run(AT_ONCE, AT_ONCE);
-        after.made(1, N[0]).by(IdName::Of(1));
-        assert!(after.read(3, N[0], Shown::Rotated).is_err(), "what replaced it came before it");
+        assert!(
+            run_with_rotations(ROTATE_WITHOUT_GRACE, ROTATE_WITHOUT_GRACE)
+                .reject(4, Rejection::Rotated)
+                .is_err()
+        );
+        assert!(
+            run_with_rotations(ROTATE_WITHOUT_GRACE, ROTATE_WITHOUT_GRACE)
+                .reject(1, Rejection::AlreadyRotated)
+                .is_err()
+        );
+        let mut rejected = run_with_rotations(ROTATE_WITHOUT_GRACE, ROTATE_WITHOUT_GRACE);
+        rejected.reject(1, Rejection::Unavailable).unwrap();
+        assert!(rejected.reject(4, Rejection::Rotated).is_err(), "it was never made");
+        let mut unknown = run_with_rotations(ROTATE_WITHOUT_GRACE, ROTATE_WITHOUT_GRACE);
+        unknown.time_out(1);
+        assert_eq!(unknown.reject(4, Rejection::Rotated), Ok(()));
+        let mut after = run_with_rotations(ROTATE_WITHOUT_GRACE, ROTATE_WITHOUT_GRACE);
+        after.ack_write(1, NODES[0]).present_id(IdVersion::FromRotation(1));
+        assert!(after.read(3, NODES[0], ObservedState::Rotated).is_err(), "what replaced it came before it");
     }
 }

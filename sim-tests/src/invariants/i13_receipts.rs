@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 
 use super::Invariant;
-use crate::oracle::{Custody, Oracle};
+use crate::oracle::{Oracle, Persistence};
 use crate::plan::{NodeId, SessionId};
-use crate::record::{Answer, Happening, Shown};
+use crate::record::{ObservedState, RequestResult, RunEvent};
 
 /// The maximum time to detect that a peer has failed: three seconds of silence, plus a margin for a slow
 /// link.
-const NOTICED_US_MAX: u64 = 5_000_000;
+const FAILURE_DETECTION_US_MAX: u64 = 5_000_000;
 
 /// Checks that a replica never reports a session as live after a receipt has counted it as having applied the
 /// revocation.
@@ -21,7 +21,7 @@ pub(crate) struct Receipts {
     /// For each replica and session: the time in microseconds of the first receipt that counted the replica,
     /// and the node that issued it. A later receipt replaces the entry if the replica may have lost the
     /// revocation.
-    counted: BTreeMap<(NodeId, SessionId), (u64, NodeId)>,
+    first_receipts: BTreeMap<(NodeId, SessionId), (u64, NodeId)>,
 }
 
 impl Invariant for Receipts {
@@ -29,23 +29,27 @@ impl Invariant for Receipts {
         "I13"
     }
 
-    fn check(&mut self, at_us: u64, happening: &Happening, oracle: &Oracle) -> Result<(), String> {
-        match happening {
-            Happening::Applied { node: by, session, replicas, .. } => {
+    fn check(&mut self, at_us: u64, event: &RunEvent, oracle: &Oracle) -> Result<(), String> {
+        match event {
+            RunEvent::ReceiptIssued { node: issuer, session, replicas, .. } => {
                 for node in replicas {
-                    let counted = self.counted.entry((*node, *session)).or_insert((at_us, *by));
-                    if !holds(*node, counted.0, at_us, oracle) {
-                        *counted = (at_us, *by);
+                    let receipt = self.first_receipts.entry((*node, *session)).or_insert((at_us, *issuer));
+                    if !retains_revocation(*node, receipt.0, at_us, oracle) {
+                        *receipt = (at_us, *issuer);
                     }
                 }
                 Ok(())
             }
-            Happening::Probed { node, session, shown, .. } => {
-                self.shows(*node, *session, shown, (oracle.probed_us_min(at_us), at_us), oracle)
+            RunEvent::SessionProbed { node, session, observed, .. } => {
+                self.check_state(*node, *session, observed, (oracle.probe_start_us_min(at_us), at_us), oracle)
             }
-            Happening::Answered { operation, again, answer: Answer::Read { node, shown } } => {
-                let Some(call) = oracle.call((*operation, *again)) else { return Ok(()) };
-                self.shows(*node, call.planned.session, shown, (call.invoked_us, at_us), oracle)
+            RunEvent::RequestCompleted {
+                operation,
+                is_retry,
+                result: RequestResult::Read { node, observed },
+            } => {
+                let Some(request) = oracle.request((*operation, *is_retry)) else { return Ok(()) };
+                self.check_state(*node, request.planned.session, observed, (request.sent_us, at_us), oracle)
             }
             _ => Ok(()),
         }
@@ -53,19 +57,19 @@ impl Invariant for Receipts {
 }
 
 impl Receipts {
-    fn shows(
+    fn check_state(
         &self,
         node: NodeId,
         session: SessionId,
-        shown: &Shown,
+        observed: &ObservedState,
         (from_us, until_us): (u64, u64),
         oracle: &Oracle,
     ) -> Result<(), String> {
-        let Some((counted_us, by)) = self.counted.get(&(node, session)) else { return Ok(()) };
-        let is_live = matches!(shown, Shown::Live(_) | Shown::Rotated);
-        if is_live && *counted_us <= from_us && holds(node, *counted_us, until_us, oracle) {
+        let Some((counted_us, issuer)) = self.first_receipts.get(&(node, session)) else { return Ok(()) };
+        let is_live = matches!(observed, ObservedState::Live(_) | ObservedState::Rotated);
+        if is_live && *counted_us <= from_us && retains_revocation(node, *counted_us, until_us, oracle) {
             return Err(format!(
-                "{node} reports {session} as live, but a receipt from {by} counted it as having applied the \
+                "{node} reports {session} as live, but a receipt from {issuer} counted it as having applied the \
                  revocation"
             ));
         }
@@ -75,78 +79,93 @@ impl Receipts {
 
 /// Returns whether a replica that a receipt counted at `counted_us` must still have the revocation at
 /// `until_us`.
-fn holds(node: NodeId, counted_us: u64, until_us: u64, oracle: &Oracle) -> bool {
+fn retains_revocation(node: NodeId, counted_us: u64, until_us: u64, oracle: &Oracle) -> bool {
     // The replica may have failed shortly before the receipt, without the issuing node having detected it
     // yet.
-    let said_us = counted_us.saturating_sub(NOTICED_US_MAX);
-    oracle.nodes().keeps(node, Custody::Taken, (said_us, counted_us), until_us)
+    let confirmed_us = counted_us.saturating_sub(FAILURE_DETECTION_US_MAX);
+    oracle.nodes().retains_write(node, Persistence::Transferred, (confirmed_us, counted_us), until_us)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::testing::{N, Run, SESSION, call, live};
+    use super::super::testing::{NODES, SESSION, TestRun, default_op, live_with};
     use super::*;
     use crate::plan::Action;
-    use crate::record::LostDisk;
+    use crate::record::DiskLoss;
 
-    fn run() -> Run<Receipts> {
-        let plan = [call(Action::Create), call(Action::Revoke), call(Action::Read)];
-        let mut run = Run::new(Receipts::default()).plans(&plan);
-        run.made(0, N[0]).made(1, N[0]);
+    fn run_with_revocation() -> TestRun<Receipts> {
+        let plan = [default_op(Action::Create), default_op(Action::Revoke), default_op(Action::Read)];
+        let mut run = TestRun::new(Receipts::default()).with_operations(&plan);
+        run.ack_write(0, NODES[0]).ack_write(1, NODES[0]);
         run
     }
 
-    fn counted() -> Run<Receipts> {
-        let mut run = run();
-        let replicas = vec![N[0], N[1]];
-        let applied = Happening::Applied { node: N[0], session: SESSION, region: "eu".into(), replicas };
-        run.tell(applied).unwrap();
+    fn run_with_receipt() -> TestRun<Receipts> {
+        let mut run = run_with_revocation();
+        let replicas = vec![NODES[0], NODES[1]];
+        let applied =
+            RunEvent::ReceiptIssued { node: NODES[0], session: SESSION, region: "eu".into(), replicas };
+        run.record(applied).unwrap();
         run
     }
 
     #[test]
-    fn a_replica_that_was_counted_shows_it_no_more() {
-        assert_eq!(run().probe(N[1], live(|_| {}), 1), Ok(()), "no receipt names it");
-        assert!(counted().probe(N[1], live(|_| {}), 1).is_err());
-        assert!(counted().read(2, N[1], Shown::Rotated).is_err(), "live, under another id");
-        assert_eq!(counted().read(2, N[1], Shown::Revoked), Ok(()));
-        assert_eq!(counted().probe(N[2], live(|_| {}), 1), Ok(()), "it was not counted");
+    fn rejects_live_session_on_replica_counted_by_receipt() {
+        assert_eq!(
+            run_with_revocation().probe(NODES[1], live_with(|_| {}), 1),
+            Ok(()),
+            "no receipt names it"
+        );
+        assert!(run_with_receipt().probe(NODES[1], live_with(|_| {}), 1).is_err());
+        assert!(
+            run_with_receipt().read(2, NODES[1], ObservedState::Rotated).is_err(),
+            "live, under another id"
+        );
+        assert_eq!(run_with_receipt().read(2, NODES[1], ObservedState::Revoked), Ok(()));
+        assert_eq!(run_with_receipt().probe(NODES[2], live_with(|_| {}), 1), Ok(()), "it was not counted");
     }
 
     #[test]
-    fn who_lost_its_power_just_before_may_show_it_and_who_lost_it_long_before_may_not() {
-        for (after_ms, may_show) in [(1_000, true), (20_000, false)] {
-            let mut run = run();
-            run.crash(N[1], LostDisk::Unsynced).after(after_ms);
-            let (region, replicas) = ("eu".into(), vec![N[1]]);
-            run.tell(Happening::Applied { node: N[0], session: SESSION, region, replicas }).unwrap();
-            assert_eq!(run.probe(N[1], live(|_| {}), 1).is_ok(), may_show, "{after_ms} ms after");
+    fn only_recent_power_loss_before_receipt_excuses_live_session() {
+        for (after_ms, may_be_live) in [(1_000, true), (20_000, false)] {
+            let mut run = run_with_revocation();
+            run.crash_and_restart(NODES[1], DiskLoss::Unsynced).advance_ms(after_ms);
+            let region = "eu".into();
+            let replicas = vec![NODES[1]];
+            run.record(RunEvent::ReceiptIssued { node: NODES[0], session: SESSION, region, replicas })
+                .unwrap();
+            assert_eq!(run.probe(NODES[1], live_with(|_| {}), 1).is_ok(), may_be_live, "{after_ms} ms after");
         }
     }
 
     #[test]
-    fn who_was_counted_again_after_a_loss_shows_it_no_more() {
-        let mut run = counted();
-        run.crash(N[1], LostDisk::All).after(20_000);
-        assert_eq!(run.probe(N[1], live(|_| {}), 1), Ok(()));
-        let (region, replicas) = ("eu".into(), vec![N[1]]);
-        run.tell(Happening::Applied { node: N[0], session: SESSION, region, replicas }).unwrap();
-        assert!(run.probe(N[1], live(|_| {}), 1).is_err());
+    fn new_receipt_after_disk_loss_is_enforced() {
+        let mut run = run_with_receipt();
+        run.crash_and_restart(NODES[1], DiskLoss::All).advance_ms(20_000);
+        assert_eq!(run.probe(NODES[1], live_with(|_| {}), 1), Ok(()));
+        let region = "eu".into();
+        let replicas = vec![NODES[1]];
+        run.record(RunEvent::ReceiptIssued { node: NODES[0], session: SESSION, region, replicas }).unwrap();
+        assert!(run.probe(NODES[1], live_with(|_| {}), 1).is_err());
     }
 
     #[test]
-    fn who_lost_its_power_at_once_or_was_asked_before_may_show_it() {
-        let mut young = counted();
-        young.crash(N[1], LostDisk::Unsynced);
-        assert_eq!(young.probe(N[1], live(|_| {}), 1), Ok(()));
-        let mut old = counted();
-        old.after(10_000).crash(N[1], LostDisk::Unsynced);
-        assert!(old.probe(N[1], live(|_| {}), 1).is_err());
-        let mut before = run();
-        before.invoke(2);
-        let replicas = vec![N[1]];
-        let applied = Happening::Applied { node: N[0], session: SESSION, region: "eu".into(), replicas };
-        before.tell(applied).unwrap();
-        assert_eq!(before.answer(2, Answer::Read { node: N[1], shown: live(|_| {}) }), Ok(()));
+    fn allows_live_session_after_immediate_power_loss_or_for_earlier_read() {
+        let mut unsynced = run_with_receipt();
+        unsynced.crash_and_restart(NODES[1], DiskLoss::Unsynced);
+        assert_eq!(unsynced.probe(NODES[1], live_with(|_| {}), 1), Ok(()));
+        let mut persisted = run_with_receipt();
+        persisted.advance_ms(10_000).crash_and_restart(NODES[1], DiskLoss::Unsynced);
+        assert!(persisted.probe(NODES[1], live_with(|_| {}), 1).is_err());
+        let mut before = run_with_revocation();
+        before.send(2);
+        let replicas = vec![NODES[1]];
+        let applied =
+            RunEvent::ReceiptIssued { node: NODES[0], session: SESSION, region: "eu".into(), replicas };
+        before.record(applied).unwrap();
+        assert_eq!(
+            before.complete(2, RequestResult::Read { node: NODES[1], observed: live_with(|_| {}) }),
+            Ok(())
+        );
     }
 }

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use super::Invariant;
-use crate::oracle::{Call, Custody, Oracle};
+use crate::oracle::{Oracle, Persistence, TrackedRequest};
 use crate::plan::{Action, NodeId, SessionId};
-use crate::record::{Happening, RegionFreshness};
+use crate::record::{RegionFreshness, RunEvent};
 
 /// Checks a node's claim to have all writes that a region's replicas had at some time.
 ///
@@ -13,38 +13,48 @@ use crate::record::{Happening, RegionFreshness};
 /// replica may have lost the revocation since. Only a session's first revocation is checked, because a later
 /// one may be a no-op that writes nothing.
 #[derive(Default)]
-pub(crate) struct Staleness {
+pub(crate) struct RevocationLag {
     /// For each session: the node that revoked it first, and the time of the response in microseconds.
-    ended: BTreeMap<SessionId, (NodeId, u64)>,
+    first_revocations: BTreeMap<SessionId, (NodeId, u64)>,
 }
 
-impl Invariant for Staleness {
+impl Invariant for RevocationLag {
     fn id(&self) -> &'static str {
         "I13"
     }
 
-    fn check(&mut self, at_us: u64, happening: &Happening, oracle: &Oracle) -> Result<(), String> {
-        match happening {
-            Happening::Answered { operation, again, .. } => {
-                if let Some(call) = oracle.call((*operation, *again)).filter(|call| is_first(call, oracle))
-                    && let Some(made) = call.made()
+    fn check(&mut self, at_us: u64, event: &RunEvent, oracle: &Oracle) -> Result<(), String> {
+        match event {
+            RunEvent::RequestCompleted { operation, is_retry, .. } => {
+                if let Some(request) = oracle
+                    .request((*operation, *is_retry))
+                    .filter(|request| is_first_revocation(request, oracle))
+                    && let Some(applied) = request.applied_at()
                 {
-                    self.ended.insert(call.planned.session, made);
+                    self.first_revocations.insert(request.planned.session, applied);
                 }
                 Ok(())
             }
-            Happening::Fresh { node, session, regions } => {
-                let Some((by, ended_us)) = self.ended.get(session).copied() else { return Ok(()) };
-                let knows =
-                    |known: &&RegionFreshness| known.as_of_us >= ended_us && known.replicas.contains(&by);
-                let Some(known) = regions.iter().find(knows) else { return Ok(()) };
-                if !oracle.nodes().keeps(by, Custody::Taken, (ended_us, ended_us), at_us) {
+            RunEvent::FreshnessReported { node, session, regions } => {
+                let Some((revoking_node, revoked_us)) = self.first_revocations.get(session).copied() else {
+                    return Ok(());
+                };
+                let covers_revocation = |freshness: &&RegionFreshness| {
+                    freshness.as_of_us >= revoked_us && freshness.replicas.contains(&revoking_node)
+                };
+                let Some(freshness) = regions.iter().find(covers_revocation) else { return Ok(()) };
+                if !oracle.nodes().retains_write(
+                    revoking_node,
+                    Persistence::Transferred,
+                    (revoked_us, revoked_us),
+                    at_us,
+                ) {
                     return Ok(());
                 }
                 Err(format!(
                     "{node} reports {session} as live and claims to have all writes from {} up to {} us, but \
-                     {by} had revoked the session by then",
-                    known.region, known.as_of_us
+                     {revoking_node} had revoked the session by then",
+                    freshness.region, freshness.as_of_us
                 ))
             }
             _ => Ok(()),
@@ -54,54 +64,63 @@ impl Invariant for Staleness {
 
 /// Returns whether a request is a revocation, and no other revocation of its session may have taken effect so
 /// far.
-fn is_first(call: &Call, oracle: &Oracle) -> bool {
-    let is_revoke = |call: &Call| call.planned.action == Action::Revoke;
-    let mut others =
-        oracle.effects(call.planned.session).filter(|other| other.id != call.id && is_revoke(other));
-    is_revoke(call) && others.next().is_none()
+fn is_first_revocation(request: &TrackedRequest, oracle: &Oracle) -> bool {
+    let is_revoke = |request: &TrackedRequest| request.planned.action == Action::Revoke;
+    let mut others = oracle
+        .possible_writes(request.planned.session)
+        .filter(|other| other.id != request.id && is_revoke(other));
+    is_revoke(request) && others.next().is_none()
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::testing::{N, Run, SESSION, call};
+    use super::super::testing::{NODES, SESSION, TestRun, default_op};
     use super::*;
-    use crate::record::LostDisk;
+    use crate::record::DiskLoss;
 
     /// Returns a run in which node 1 revoked the session at 102 ms.
-    fn run() -> Run<Staleness> {
-        let plan = [call(Action::Create), call(Action::Revoke), call(Action::Revoke)];
-        let mut run = Run::new(Staleness::default()).plans(&plan);
-        run.after(100).made(1, N[1]);
+    fn run_with_revocation() -> TestRun<RevocationLag> {
+        let plan = [default_op(Action::Create), default_op(Action::Revoke), default_op(Action::Revoke)];
+        let mut run = TestRun::new(RevocationLag::default()).with_operations(&plan);
+        run.advance_ms(100).ack_write(1, NODES[1]);
         run
     }
 
-    fn fresh(as_of_ms: u64, replicas: &[NodeId]) -> Happening {
+    fn freshness_event(as_of_ms: u64, replicas: &[NodeId]) -> RunEvent {
         let region =
             RegionFreshness { region: "eu".into(), as_of_us: as_of_ms * 1_000, replicas: replicas.to_vec() };
-        Happening::Fresh { node: N[0], session: SESSION, regions: vec![region] }
+        RunEvent::FreshnessReported { node: NODES[0], session: SESSION, regions: vec![region] }
     }
 
     #[test]
-    fn who_knows_all_of_a_moment_knows_what_was_ended_by_then() {
-        assert_eq!(run().tell(fresh(101, &N[..3])), Ok(()), "it was ended later");
-        assert!(run().tell(fresh(102, &N[..3])).is_err());
-        assert_eq!(run().tell(fresh(200, &[N[2]])), Ok(()), "of others it says nothing");
+    fn rejects_freshness_claim_that_covers_missed_revocation() {
+        assert_eq!(
+            run_with_revocation().record(freshness_event(101, &NODES[..3])),
+            Ok(()),
+            "it was ended later"
+        );
+        assert!(run_with_revocation().record(freshness_event(102, &NODES[..3])).is_err());
+        assert_eq!(
+            run_with_revocation().record(freshness_event(200, &[NODES[2]])),
+            Ok(()),
+            "of others it says nothing"
+        );
     }
 
     #[test]
-    fn a_later_revocation_may_have_found_its_work_done() {
-        let mut run = run();
-        run.made(2, N[2]);
-        assert_eq!(run.tell(fresh(200, &[N[2]])), Ok(()));
+    fn ignores_repeated_revocation() {
+        let mut run = run_with_revocation();
+        run.ack_write(2, NODES[2]);
+        assert_eq!(run.record(freshness_event(200, &[NODES[2]])), Ok(()));
     }
 
     #[test]
-    fn what_a_replica_has_forgotten_nobody_can_know() {
-        let mut lost = run();
-        lost.crash(N[1], LostDisk::Unsynced);
-        assert_eq!(lost.tell(fresh(200, &N[..3])), Ok(()));
-        let mut kept = run();
-        kept.after(10_000).crash(N[1], LostDisk::Unsynced);
-        assert!(kept.tell(fresh(200, &N[..3])).is_err());
+    fn ignores_revocation_lost_in_crash() {
+        let mut lost = run_with_revocation();
+        lost.crash_and_restart(NODES[1], DiskLoss::Unsynced);
+        assert_eq!(lost.record(freshness_event(200, &NODES[..3])), Ok(()));
+        let mut persisted = run_with_revocation();
+        persisted.advance_ms(10_000).crash_and_restart(NODES[1], DiskLoss::Unsynced);
+        assert!(persisted.record(freshness_event(200, &NODES[..3])).is_err());
     }
 }

@@ -5,27 +5,27 @@ use std::collections::BTreeMap;
 use super::Invariant;
 use crate::oracle::Oracle;
 use crate::plan::NodeId;
-use crate::record::{Happening, NodeState};
+use crate::record::{NodeState, RunEvent};
 
 /// Checks that all nodes have the same membership for a given epoch, and that a running node's epoch never
 /// decreases.
 #[derive(Default)]
-pub(crate) struct Membership {
+pub(crate) struct MembershipAgreement {
     /// For each epoch: the first node that reported it, and that node's membership hash.
-    of_epoch: BTreeMap<u64, (NodeId, u64)>,
-    epochs: BTreeMap<NodeId, u64>,
+    hash_by_epoch: BTreeMap<u64, (NodeId, u64)>,
+    epoch_by_node: BTreeMap<NodeId, u64>,
 }
 
-impl Invariant for Membership {
+impl Invariant for MembershipAgreement {
     fn id(&self) -> &'static str {
         "I14"
     }
 
-    fn check(&mut self, _: u64, happening: &Happening, _: &Oracle) -> Result<(), String> {
-        match happening {
-            Happening::Sampled { node, sample } => self.sampled(*node, sample.membership),
-            Happening::Node { node, state: NodeState::Down | NodeState::Refused } => {
-                self.epochs.remove(node);
+    fn check(&mut self, _: u64, event: &RunEvent, _: &Oracle) -> Result<(), String> {
+        match event {
+            RunEvent::NodeSampled { node, sample } => self.check_sample(*node, sample.membership),
+            RunEvent::NodeStateChanged { node, state: NodeState::Down | NodeState::Exited } => {
+                self.epoch_by_node.remove(node);
                 Ok(())
             }
             _ => Ok(()),
@@ -33,13 +33,13 @@ impl Invariant for Membership {
     }
 }
 
-impl Membership {
-    fn sampled(&mut self, node: NodeId, (epoch, hash): (u64, u64)) -> Result<(), String> {
-        let (first, known) = *self.of_epoch.entry(epoch).or_insert((node, hash));
-        if known != hash {
+impl MembershipAgreement {
+    fn check_sample(&mut self, node: NodeId, (epoch, hash): (u64, u64)) -> Result<(), String> {
+        let (first, first_hash) = *self.hash_by_epoch.entry(epoch).or_insert((node, hash));
+        if first_hash != hash {
             return Err(format!("{first} and {node} disagree on the membership in epoch {epoch}"));
         }
-        let last = self.epochs.insert(node, epoch).unwrap_or_default();
+        let last = self.epoch_by_node.insert(node, epoch).unwrap_or_default();
         if epoch < last {
             return Err(format!("{node} went back from membership epoch {last} to {epoch}"));
         }
@@ -49,31 +49,35 @@ impl Membership {
 
 #[cfg(test)]
 mod tests {
-    use super::super::testing::{N, Run};
+    use super::super::testing::{NODES, TestRun};
     use super::*;
-    use crate::record::{LostDisk, Sample};
+    use crate::record::{DiskLoss, NodeSample};
 
-    fn sample(run: &mut Run<Membership>, node: NodeId, membership: (u64, u64)) -> Result<(), String> {
-        run.tell(Happening::Sampled { node, sample: Sample { membership, ..Sample::default() } })
+    fn report_membership(
+        run: &mut TestRun<MembershipAgreement>,
+        node: NodeId,
+        membership: (u64, u64),
+    ) -> Result<(), String> {
+        run.record(RunEvent::NodeSampled { node, sample: NodeSample { membership, ..NodeSample::default() } })
     }
 
     #[test]
-    fn an_epoch_has_one_membership() {
-        let mut run = Run::new(Membership::default());
-        assert_eq!(sample(&mut run, N[0], (3, 7)), Ok(()));
-        assert_eq!(sample(&mut run, N[1], (3, 7)), Ok(()));
-        assert_eq!(sample(&mut run, N[1], (4, 8)), Ok(()));
-        assert!(sample(&mut run, N[0], (4, 9)).is_err());
+    fn rejects_different_memberships_in_one_epoch() {
+        let mut run = TestRun::new(MembershipAgreement::default());
+        assert_eq!(report_membership(&mut run, NODES[0], (3, 7)), Ok(()));
+        assert_eq!(report_membership(&mut run, NODES[1], (3, 7)), Ok(()));
+        assert_eq!(report_membership(&mut run, NODES[1], (4, 8)), Ok(()));
+        assert!(report_membership(&mut run, NODES[0], (4, 9)).is_err());
     }
 
     #[test]
-    fn epochs_do_not_go_back_unless_a_node_starts_again() {
-        let mut run = Run::new(Membership::default());
-        sample(&mut run, N[0], (4, 8)).unwrap();
-        assert!(sample(&mut run, N[0], (3, 7)).is_err());
-        let mut run = Run::new(Membership::default());
-        sample(&mut run, N[0], (4, 8)).unwrap();
-        run.crash(N[0], LostDisk::Unsynced);
-        assert_eq!(sample(&mut run, N[0], (3, 7)), Ok(()));
+    fn epoch_may_decrease_only_after_restart() {
+        let mut run = TestRun::new(MembershipAgreement::default());
+        report_membership(&mut run, NODES[0], (4, 8)).unwrap();
+        assert!(report_membership(&mut run, NODES[0], (3, 7)).is_err());
+        let mut run = TestRun::new(MembershipAgreement::default());
+        report_membership(&mut run, NODES[0], (4, 8)).unwrap();
+        run.crash_and_restart(NODES[0], DiskLoss::Unsynced);
+        assert_eq!(report_membership(&mut run, NODES[0], (3, 7)), Ok(()));
     }
 }

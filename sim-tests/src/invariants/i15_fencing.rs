@@ -3,10 +3,10 @@
 use super::Invariant;
 use crate::oracle::Oracle;
 use crate::plan::NodeId;
-use crate::record::{Answer, Happening};
+use crate::record::{RequestResult, RunEvent};
 
 /// How long a node on a healthy network may take to learn that it was removed.
-const GRACE_US: u64 = 5_000_000;
+const REMOVAL_NOTICE_US: u64 = 5_000_000;
 
 /// Checks that a removed node stops serving requests. The simulation monitors cloned and wiped nodes itself,
 /// and reports a failure as a `FencingFailed` event.
@@ -17,32 +17,34 @@ impl Invariant for Fencing {
         "I15"
     }
 
-    fn check(&mut self, at_us: u64, happening: &Happening, oracle: &Oracle) -> Result<(), String> {
-        match happening {
-            Happening::FencingFailed { node } => {
+    fn check(&mut self, at_us: u64, event: &RunEvent, oracle: &Oracle) -> Result<(), String> {
+        match event {
+            RunEvent::FencingFailed { node } => {
                 Err(format!("{node} should have been fenced, but was admitted or served a request"))
             }
-            Happening::Answered { operation, again, answer } => {
-                let (Answer::Acknowledged { node } | Answer::Partly { node } | Answer::Read { node, .. }) =
-                    answer
+            RunEvent::RequestCompleted { operation, is_retry, result } => {
+                let (RequestResult::Acknowledged { node }
+                | RequestResult::PartialSuccess { node }
+                | RequestResult::Read { node, .. }) = result
                 else {
                     return Ok(());
                 };
-                let invoked_us = oracle.call((*operation, *again)).map_or(at_us, |call| call.invoked_us);
-                not_removed(*node, invoked_us, at_us, oracle)
+                let sent_us =
+                    oracle.request((*operation, *is_retry)).map_or(at_us, |request| request.sent_us);
+                check_not_removed(*node, sent_us, at_us, oracle)
             }
             _ => Ok(()),
         }
     }
 }
 
-fn not_removed(node: NodeId, invoked_us: u64, at_us: u64, oracle: &Oracle) -> Result<(), String> {
+fn check_not_removed(node: NodeId, sent_us: u64, at_us: u64, oracle: &Oracle) -> Result<(), String> {
     let nodes = oracle.nodes();
     let Some(removed_us) = nodes.removed_us(node) else { return Ok(()) };
     // A node may not learn of its removal during a network fault, so the allowance starts once the network
     // has healed.
-    let told_us = removed_us.max(at_us - nodes.calm_us(at_us)) + GRACE_US;
-    if invoked_us > told_us {
+    let notified_us = removed_us.max(at_us - nodes.network_healthy_for_us(at_us)) + REMOVAL_NOTICE_US;
+    if sent_us > notified_us {
         return Err(format!("{node} served a request after it was removed"));
     }
     Ok(())
@@ -50,28 +52,33 @@ fn not_removed(node: NodeId, invoked_us: u64, at_us: u64, oracle: &Oracle) -> Re
 
 #[cfg(test)]
 mod tests {
-    use super::super::testing::{N, Run, call, live};
+    use super::super::testing::{NODES, TestRun, default_op, live_with};
     use super::*;
     use crate::plan::{Action, Fault};
     use crate::record::NodeState;
 
-    fn removed() -> Run<Fencing> {
-        let plan = [call(Action::Create), call(Action::Read)];
-        let mut run = Run::new(Fencing).plans(&plan).faults(&[Fault::Loss { permille: 9 }]);
-        run.made(0, N[0]).after(10_000).state(N[1], NodeState::Removed);
+    fn run_with_removed_node() -> TestRun<Fencing> {
+        let plan = [default_op(Action::Create), default_op(Action::Read)];
+        let mut run =
+            TestRun::new(Fencing).with_operations(&plan).with_faults(&[Fault::Loss { permille: 9 }]);
+        run.ack_write(0, NODES[0]).advance_ms(10_000).set_node_state(NODES[1], NodeState::Removed);
         run
     }
 
     #[test]
-    fn a_removed_node_serves_nothing_once_it_was_told() {
-        assert_eq!(removed().after(1_000).read(1, N[1], live(|_| {})), Ok(()));
-        assert!(removed().after(6_000).read(1, N[1], live(|_| {})).is_err());
-        assert_eq!(removed().after(6_000).read(1, N[0], live(|_| {})), Ok(()));
-        assert_eq!(removed().begin(0).after(6_000).read(1, N[1], live(|_| {})), Ok(()), "links are bad");
+    fn removed_node_must_stop_serving_once_notified() {
+        assert_eq!(run_with_removed_node().advance_ms(1_000).read(1, NODES[1], live_with(|_| {})), Ok(()));
+        assert!(run_with_removed_node().advance_ms(6_000).read(1, NODES[1], live_with(|_| {})).is_err());
+        assert_eq!(run_with_removed_node().advance_ms(6_000).read(1, NODES[0], live_with(|_| {})), Ok(()));
+        assert_eq!(
+            run_with_removed_node().start_fault(0).advance_ms(6_000).read(1, NODES[1], live_with(|_| {})),
+            Ok(()),
+            "links are bad"
+        );
     }
 
     #[test]
-    fn the_simulation_may_say_so() {
-        assert!(removed().tell(Happening::FencingFailed { node: N[1] }).is_err());
+    fn fencing_failed_event_is_a_violation() {
+        assert!(run_with_removed_node().record(RunEvent::FencingFailed { node: NODES[1] }).is_err());
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::Invariant;
 use crate::oracle::Oracle;
 use crate::plan::{Level, NodeId, SessionId};
-use crate::record::{Happening, NodeState, Shown};
+use crate::record::{NodeState, ObservedState, RunEvent};
 
 /// Checks that a node keeps each record until the removal margin has passed after the session's absolute
 /// deadline.
@@ -13,35 +13,38 @@ use crate::record::{Happening, NodeState, Shown};
 /// A node is exempt if it lost disk contents or had a clock fault, or if partitions may have moved to other
 /// nodes.
 #[derive(Default)]
-pub(crate) struct Removal {
-    holds: BTreeMap<(NodeId, SessionId), u64>,
+pub(crate) struct RecordRetention {
+    stored_since_us: BTreeMap<(NodeId, SessionId), u64>,
 }
 
-impl Invariant for Removal {
+impl Invariant for RecordRetention {
     fn id(&self) -> &'static str {
         "I16"
     }
 
-    fn check(&mut self, at_us: u64, happening: &Happening, oracle: &Oracle) -> Result<(), String> {
-        match happening {
-            Happening::DiskLost { node, .. }
-            | Happening::Node { node, state: NodeState::Down | NodeState::Refused | NodeState::Removed } => {
-                self.holds.retain(|(of, _), _| of != node);
+    fn check(&mut self, at_us: u64, event: &RunEvent, oracle: &Oracle) -> Result<(), String> {
+        match event {
+            RunEvent::DiskDataLost { node, .. }
+            | RunEvent::NodeStateChanged {
+                node,
+                state: NodeState::Down | NodeState::Exited | NodeState::Removed,
+            } => {
+                self.stored_since_us.retain(|(storing_node, _), _| storing_node != node);
             }
-            Happening::Probed { node, session, state_hash: 0, .. } => {
-                if let Some(since_us) = self.holds.remove(&(*node, *session)) {
-                    may_go(*node, *session, since_us, at_us, oracle)?;
+            RunEvent::SessionProbed { node, session, state_hash: 0, .. } => {
+                if let Some(since_us) = self.stored_since_us.remove(&(*node, *session)) {
+                    check_deletion_allowed(*node, *session, since_us, at_us, oracle)?;
                 }
             }
             // A full-level probe cannot distinguish an expired record from a deleted one, so track only
             // revoked sessions.
-            Happening::Probed { shown, .. }
-                if oracle.plan().level == Level::Full && *shown != Shown::Revoked => {}
+            RunEvent::SessionProbed { observed, .. }
+                if oracle.plan().level == Level::Full && *observed != ObservedState::Revoked => {}
             // A session that a global logout ended may expire like a live one, so do not track it either.
-            Happening::Probed { session, .. }
+            RunEvent::SessionProbed { session, .. }
                 if oracle.plan().level == Level::Full && oracle.may_be_logged_out(*session) => {}
-            Happening::Probed { node, session, .. } => {
-                self.holds.entry((*node, *session)).or_insert(at_us);
+            RunEvent::SessionProbed { node, session, .. } => {
+                self.stored_since_us.entry((*node, *session)).or_insert(at_us);
             }
             _ => {}
         }
@@ -49,7 +52,7 @@ impl Invariant for Removal {
     }
 }
 
-fn may_go(
+fn check_deletion_allowed(
     node: NodeId,
     session: SessionId,
     since_us: u64,
@@ -58,7 +61,7 @@ fn may_go(
 ) -> Result<(), String> {
     let shape = &oracle.plan().shape;
     let nodes = oracle.nodes();
-    if nodes.is_layout_changed() || nodes.has_clock_trouble(node, since_us, at_us) {
+    if nodes.may_have_rebalanced() || nodes.had_clock_fault(node, since_us, at_us) {
         return Ok(());
     }
     let Some(deadline_us) = oracle.absolute_deadline_us_min(session) else { return Ok(()) };
@@ -74,34 +77,39 @@ fn may_go(
 
 #[cfg(test)]
 mod tests {
-    use super::super::testing::{N, Run, call};
+    use super::super::testing::{NODES, TestRun, default_op};
     use super::*;
     use crate::plan::{Action, Fault};
-    use crate::record::LostDisk;
+    use crate::record::DiskLoss;
 
-    fn run() -> Run<Removal> {
-        let mut run = Run::new(Removal::default())
-            .plans(&[call(Action::Create)])
-            .shaped(|plan| plan.shape.absolute_timeout_ms = 10_000)
-            .faults(&[Fault::AddNode { region: 0 }]);
-        run.made(0, N[0]).probe(N[0], Shown::Revoked, 7).unwrap();
+    fn run_with_tombstone() -> TestRun<RecordRetention> {
+        let mut run = TestRun::new(RecordRetention::default())
+            .with_operations(&[default_op(Action::Create)])
+            .modify_plan(|plan| plan.shape.absolute_timeout_ms = 10_000)
+            .with_faults(&[Fault::AddNode { region: 0 }]);
+        run.ack_write(0, NODES[0]).probe(NODES[0], ObservedState::Revoked, 7).unwrap();
         run
     }
 
-    fn gone(run: &mut Run<Removal>) -> Result<(), String> {
-        run.probe(N[0], Shown::Absent, 0)
+    fn probe_deleted_record(run: &mut TestRun<RecordRetention>) -> Result<(), String> {
+        run.probe(NODES[0], ObservedState::Absent, 0)
     }
 
     #[test]
-    fn a_record_stays_until_its_margin_is_over() {
-        assert!(gone(run().after(10_900)).is_err());
-        assert_eq!(gone(run().after(11_100)), Ok(()));
+    fn rejects_deletion_before_removal_margin() {
+        assert!(probe_deleted_record(run_with_tombstone().advance_ms(10_900)).is_err());
+        assert_eq!(probe_deleted_record(run_with_tombstone().advance_ms(11_100)), Ok(()));
     }
 
     #[test]
-    fn a_disk_may_lose_it_and_a_partition_may_move() {
-        assert_eq!(gone(run().crash(N[0], LostDisk::All)), Ok(()));
-        assert_eq!(gone(run().begin(0)), Ok(()));
-        assert!(gone(run().crash(N[1], LostDisk::All)).is_err());
+    fn allows_missing_record_after_disk_loss_or_rebalancing() {
+        assert_eq!(
+            probe_deleted_record(run_with_tombstone().crash_and_restart(NODES[0], DiskLoss::All)),
+            Ok(())
+        );
+        assert_eq!(probe_deleted_record(run_with_tombstone().start_fault(0)), Ok(()));
+        assert!(
+            probe_deleted_record(run_with_tombstone().crash_and_restart(NODES[1], DiskLoss::All)).is_err()
+        );
     }
 }

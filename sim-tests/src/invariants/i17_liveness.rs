@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Invariant;
-use crate::oracle::{CallId, Oracle};
-use crate::record::{Answer, Happening, Phase, Shown};
+use crate::oracle::{Oracle, RequestId};
+use crate::record::{ObservedState, Phase, RequestResult, RunEvent};
 
 /// Checks that all planned requests complete before the liveness phase, and that every request in that phase
 /// succeeds.
@@ -13,9 +13,9 @@ use crate::record::{Answer, Happening, Phase, Shown};
 /// that the replicas converge.
 #[derive(Default)]
 pub(crate) struct Liveness {
-    waiting: BTreeSet<usize>,
+    pending_liveness_checks: BTreeSet<usize>,
     /// The planned requests that are in flight, each with its send time in microseconds.
-    invoked: BTreeMap<CallId, u64>,
+    pending_requests: BTreeMap<RequestId, u64>,
     healed_us: Option<u64>,
 }
 
@@ -24,59 +24,59 @@ impl Invariant for Liveness {
         "I17"
     }
 
-    fn check(&mut self, at_us: u64, happening: &Happening, oracle: &Oracle) -> Result<(), String> {
-        let is_fresh = |operation: &usize| *operation >= oracle.plan().operations.len();
-        match happening {
-            Happening::Invoked { operation, .. } if is_fresh(operation) => {
-                self.waiting.insert(*operation);
+    fn check(&mut self, at_us: u64, event: &RunEvent, oracle: &Oracle) -> Result<(), String> {
+        let is_liveness_check = |operation: &usize| *operation >= oracle.plan().operations.len();
+        match event {
+            RunEvent::RequestSent { operation, .. } if is_liveness_check(operation) => {
+                self.pending_liveness_checks.insert(*operation);
             }
-            Happening::Answered { operation, answer, .. } if is_fresh(operation) => {
-                self.waiting.remove(operation);
-                let is_well = match answer {
-                    Answer::Acknowledged { .. } => true,
-                    Answer::Read { shown, .. } => matches!(shown, Shown::Live(_)),
+            RunEvent::RequestCompleted { operation, result, .. } if is_liveness_check(operation) => {
+                self.pending_liveness_checks.remove(operation);
+                let succeeded = match result {
+                    RequestResult::Acknowledged { .. } => true,
+                    RequestResult::Read { observed, .. } => matches!(observed, ObservedState::Live(_)),
                     _ => false,
                 };
-                if !is_well {
-                    return Err(format!("request {operation} (liveness check) failed with {answer:?}"));
+                if !succeeded {
+                    return Err(format!("request {operation} (liveness check) failed with {result:?}"));
                 }
             }
-            Happening::Invoked { operation, again, .. } => {
-                self.invoked.insert((*operation, *again), at_us);
+            RunEvent::RequestSent { operation, is_retry, .. } => {
+                self.pending_requests.insert((*operation, *is_retry), at_us);
             }
-            Happening::Answered { operation, again, answer } => {
-                let invoked_us = self.invoked.remove(&(*operation, *again));
-                if matches!(answer, Answer::Partly { .. }) {
-                    return self.waited_for_nothing(*operation, invoked_us, at_us, oracle);
+            RunEvent::RequestCompleted { operation, is_retry, result } => {
+                let sent_us = self.pending_requests.remove(&(*operation, *is_retry));
+                if matches!(result, RequestResult::PartialSuccess { .. }) {
+                    return self.check_confirmation_wait(*operation, sent_us, at_us, oracle);
                 }
             }
-            Happening::HeldBack if !oracle.nodes().has_any_clock_trouble(at_us) => {
+            RunEvent::WritesDeferred if !oracle.nodes().had_any_clock_fault(at_us) => {
                 return Err("writes were deferred although every clock was correct".into());
             }
-            Happening::Phase(Phase::Heal) => self.healed_us = Some(at_us),
-            Happening::Phase(Phase::Liveness | Phase::Comparison) => return self.nothing_waits(),
+            RunEvent::PhaseStarted(Phase::Heal) => self.healed_us = Some(at_us),
+            RunEvent::PhaseStarted(Phase::Liveness | Phase::Comparison) => return self.check_none_pending(),
             _ => {}
         }
         Ok(())
     }
 
     fn finish(&mut self, _: &Oracle) -> Result<(), String> {
-        self.nothing_waits()
+        self.check_none_pending()
     }
 }
 
 impl Liveness {
     /// Fails if a partially successful write waited for the whole convergence time limit after all faults had
     /// ended.
-    fn waited_for_nothing(
+    fn check_confirmation_wait(
         &self,
         operation: usize,
-        invoked_us: Option<u64>,
+        sent_us: Option<u64>,
         at_us: u64,
         oracle: &Oracle,
     ) -> Result<(), String> {
-        let (Some(invoked_us), Some(healed_us)) = (invoked_us, self.healed_us) else { return Ok(()) };
-        let waited_us = at_us.saturating_sub(invoked_us.max(healed_us));
+        let (Some(sent_us), Some(healed_us)) = (sent_us, self.healed_us) else { return Ok(()) };
+        let waited_us = at_us.saturating_sub(sent_us.max(healed_us));
         if waited_us < 1_000 * oracle.plan().converge_ms_max {
             return Ok(());
         }
@@ -87,11 +87,11 @@ impl Liveness {
         ))
     }
 
-    fn nothing_waits(&self) -> Result<(), String> {
-        if let Some((operation, _)) = self.invoked.keys().next() {
+    fn check_none_pending(&self) -> Result<(), String> {
+        if let Some((operation, _)) = self.pending_requests.keys().next() {
             return Err(format!("request {operation} got no response although all faults had ended"));
         }
-        match self.waiting.first() {
+        match self.pending_liveness_checks.first() {
             Some(operation) => Err(format!("request {operation} (liveness check) got no response")),
             None => Ok(()),
         }
@@ -100,59 +100,67 @@ impl Liveness {
 
 #[cfg(test)]
 mod tests {
-    use super::super::testing::{N, Run, call, live};
+    use super::super::testing::{NODES, TestRun, default_op, live_with};
     use super::*;
     use crate::plan::{Action, Fault};
-    use crate::record::Refusal;
+    use crate::record::Rejection;
 
-    fn run() -> Run<Liveness> {
-        let mut run = Run::new(Liveness::default()).plans(&[call(Action::Create)]);
-        run.unknown(0).phase(Phase::Liveness);
+    fn run_in_liveness_phase() -> TestRun<Liveness> {
+        let mut run = TestRun::new(Liveness::default()).with_operations(&[default_op(Action::Create)]);
+        run.time_out(0).enter_phase(Phase::Liveness);
         run
     }
 
     #[test]
-    fn waiting_writes_are_confirmed_in_time_after_the_heal() {
-        let partly = Answer::Partly { node: N[0] };
-        let waits = |before_ms, after_ms, answer: &Answer| {
-            let planned = call(Action::Create);
-            let mut run =
-                Run::new(Liveness::default()).plans(&[planned]).shaped(|plan| plan.converge_ms_max = 9_000);
-            run.invoke(0).after(before_ms).phase(Phase::Heal).after(after_ms).answer(0, answer.clone())
+    fn pending_write_must_be_confirmed_in_time_after_heal() {
+        let partial_success = RequestResult::PartialSuccess { node: NODES[0] };
+        let complete_after = |before_ms, after_ms, result: &RequestResult| {
+            let planned = default_op(Action::Create);
+            let mut run = TestRun::new(Liveness::default())
+                .with_operations(&[planned])
+                .modify_plan(|plan| plan.converge_ms_max = 9_000);
+            run.send(0)
+                .advance_ms(before_ms)
+                .enter_phase(Phase::Heal)
+                .advance_ms(after_ms)
+                .complete(0, result.clone())
         };
-        assert!(waits(1, 9_000, &partly).is_err());
-        assert_eq!(waits(9_000, 8_998, &partly), Ok(()));
-        assert_eq!(waits(1, 9_000, &Answer::Acknowledged { node: N[0] }), Ok(()));
+        assert!(complete_after(1, 9_000, &partial_success).is_err());
+        assert_eq!(complete_after(9_000, 8_998, &partial_success), Ok(()));
+        assert_eq!(complete_after(1, 9_000, &RequestResult::Acknowledged { node: NODES[0] }), Ok(()));
     }
 
     #[test]
-    fn only_a_wrong_clock_may_have_writes_held_back() {
-        assert!(run().tell(Happening::HeldBack).is_err());
-        let fault = Fault::ClockStep { node: N[0], by_ms: 3_600_000 };
-        let mut run = Run::new(Liveness::default()).faults(&[fault]);
-        assert_eq!(run.begin(0).tell(Happening::HeldBack), Ok(()));
+    fn deferred_writes_require_clock_fault() {
+        assert!(run_in_liveness_phase().record(RunEvent::WritesDeferred).is_err());
+        let fault = Fault::ClockStep { node: NODES[0], by_ms: 3_600_000 };
+        let mut run = TestRun::new(Liveness::default()).with_faults(&[fault]);
+        assert_eq!(run.start_fault(0).record(RunEvent::WritesDeferred), Ok(()));
     }
 
     #[test]
-    fn fresh_calls_succeed_and_others_need_not() {
-        assert_eq!(run().done(1, Answer::Acknowledged { node: N[0] }), Ok(()));
-        assert_eq!(run().read(1, N[0], live(|_| {})), Ok(()));
-        assert!(run().read(1, N[0], Shown::Absent).is_err());
-        assert!(run().refused(1, Refusal::Unavailable).is_err());
-        assert!(run().done(1, Answer::Unknown).is_err());
-        assert_eq!(run().finish(), Ok(()));
-        assert!(run().invoke(1).finish().is_err());
+    fn only_liveness_requests_must_succeed() {
+        assert_eq!(
+            run_in_liveness_phase().execute(1, RequestResult::Acknowledged { node: NODES[0] }),
+            Ok(())
+        );
+        assert_eq!(run_in_liveness_phase().read(1, NODES[0], live_with(|_| {})), Ok(()));
+        assert!(run_in_liveness_phase().read(1, NODES[0], ObservedState::Absent).is_err());
+        assert!(run_in_liveness_phase().reject(1, Rejection::Unavailable).is_err());
+        assert!(run_in_liveness_phase().execute(1, RequestResult::Unknown).is_err());
+        assert_eq!(run_in_liveness_phase().finish(), Ok(()));
+        assert!(run_in_liveness_phase().send(1).finish().is_err());
     }
 
     #[test]
-    fn calls_of_users_are_answered_before_fresh_ones_are_made() {
-        let mut run = Run::new(Liveness::default()).plans(&[call(Action::Create)]);
-        run.invoke(0).phase(Phase::Heal);
+    fn planned_requests_must_complete_before_liveness_phase() {
+        let mut run = TestRun::new(Liveness::default()).with_operations(&[default_op(Action::Create)]);
+        run.send(0).enter_phase(Phase::Heal);
         assert!(run.finish().is_err());
-        assert!(run.tell(Happening::Phase(Phase::Liveness)).is_err());
-        run.again(0, Answer::Unknown).unwrap();
+        assert!(run.record(RunEvent::PhaseStarted(Phase::Liveness)).is_err());
+        run.retry(0, RequestResult::Unknown).unwrap();
         assert!(run.finish().is_err(), "the second sending answers for itself alone");
-        run.answer(0, Answer::Unknown).unwrap();
-        assert_eq!(run.tell(Happening::Phase(Phase::Liveness)), Ok(()));
+        run.complete(0, RequestResult::Unknown).unwrap();
+        assert_eq!(run.record(RunEvent::PhaseStarted(Phase::Liveness)), Ok(()));
     }
 }

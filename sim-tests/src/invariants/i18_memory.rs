@@ -2,25 +2,25 @@
 
 use super::Invariant;
 use crate::oracle::Oracle;
-use crate::record::Happening;
+use crate::record::RunEvent;
 
 /// The size of the largest log entry in a simulation. A buffer may exceed its limit by one in-flight entry.
 const ENTRY_BYTES_MAX: u64 = 512;
 
 /// The default value of `engine.held_bytes_max`, which limits deferred writes.
-const HELD_BYTES_MAX: u64 = 4 << 20;
+const DEFERRED_BYTES_MAX: u64 = 4 << 20;
 
 /// Checks that each peer's buffer stays within `replication.buffer_bytes_max`, and that deferred writes stay
 /// within `engine.held_bytes_max`.
-pub(crate) struct Memory;
+pub(crate) struct BufferLimits;
 
-impl Invariant for Memory {
+impl Invariant for BufferLimits {
     fn id(&self) -> &'static str {
         "I18"
     }
 
-    fn check(&mut self, _: u64, happening: &Happening, oracle: &Oracle) -> Result<(), String> {
-        let Happening::Sampled { node, sample } = happening else { return Ok(()) };
+    fn check(&mut self, _: u64, event: &RunEvent, oracle: &Oracle) -> Result<(), String> {
+        let RunEvent::NodeSampled { node, sample } = event else { return Ok(()) };
         let buffer_bytes_max = oracle.plan().shape.buffer_bytes_max as u64 + ENTRY_BYTES_MAX;
         if sample.buffered_bytes > buffer_bytes_max {
             let buffered = sample.buffered_bytes;
@@ -28,9 +28,11 @@ impl Invariant for Memory {
                 "{node} buffers {buffered} bytes for one peer; the limit is {buffer_bytes_max}"
             ));
         }
-        if sample.held_bytes > HELD_BYTES_MAX {
-            let held = sample.held_bytes;
-            return Err(format!("{node} has {held} bytes of deferred writes; the limit is {HELD_BYTES_MAX}"));
+        if sample.deferred_bytes > DEFERRED_BYTES_MAX {
+            let deferred = sample.deferred_bytes;
+            return Err(format!(
+                "{node} has {deferred} bytes of deferred writes; the limit is {DEFERRED_BYTES_MAX}"
+            ));
         }
         Ok(())
     }
@@ -38,19 +40,19 @@ impl Invariant for Memory {
 
 #[cfg(test)]
 mod tests {
-    use super::super::testing::{N, Run};
+    use super::super::testing::{NODES, TestRun};
     use super::*;
-    use crate::record::Sample;
+    use crate::record::NodeSample;
 
-    fn sampled(buffered_bytes: u64, held_bytes: u64) -> Result<(), String> {
-        let sample = Sample { buffered_bytes, held_bytes, ..Sample::default() };
-        Run::new(Memory).tell(Happening::Sampled { node: N[0], sample })
+    fn check_buffer_sizes(buffered_bytes: u64, deferred_bytes: u64) -> Result<(), String> {
+        let sample = NodeSample { buffered_bytes, deferred_bytes, ..NodeSample::default() };
+        TestRun::new(BufferLimits).record(RunEvent::NodeSampled { node: NODES[0], sample })
     }
 
     #[test]
-    fn buffers_have_caps() {
-        assert_eq!(sampled(1 << 20, 4 << 20), Ok(()));
-        assert!(sampled(2 << 20, 0).is_err());
-        assert!(sampled(0, (4 << 20) + 1).is_err());
+    fn rejects_buffers_over_their_limits() {
+        assert_eq!(check_buffer_sizes(1 << 20, 4 << 20), Ok(()));
+        assert!(check_buffer_sizes(2 << 20, 0).is_err());
+        assert!(check_buffer_sizes(0, (4 << 20) + 1).is_err());
     }
 }

@@ -2,20 +2,20 @@
 
 use super::Invariant;
 use crate::oracle::Oracle;
-use crate::record::Happening;
+use crate::record::RunEvent;
 
 /// Checks that no node accepts or forwards an invalid log entry. The simulation marks the entries that it
 /// injects, and reports where they reappear.
-pub(crate) struct Poison;
+pub(crate) struct PoisonContainment;
 
-impl Invariant for Poison {
+impl Invariant for PoisonContainment {
     fn id(&self) -> &'static str {
         "I20"
     }
 
-    fn check(&mut self, _: u64, happening: &Happening, _: &Oracle) -> Result<(), String> {
-        match happening {
-            Happening::PoisonSpread { node } => {
+    fn check(&mut self, _: u64, event: &RunEvent, _: &Oracle) -> Result<(), String> {
+        match event {
+            RunEvent::PoisonSpread { node } => {
                 Err(format!("{node} accepted or forwarded an invalid log entry"))
             }
             _ => Ok(()),
@@ -25,12 +25,15 @@ impl Invariant for Poison {
 
 #[cfg(test)]
 mod tests {
-    use super::super::testing::{N, Run};
+    use super::super::testing::{NODES, TestRun};
     use super::*;
 
     #[test]
-    fn poison_is_refused_and_does_not_spread() {
-        assert_eq!(Run::new(Poison).tell(Happening::PoisonRefused { node: N[0] }), Ok(()));
-        assert!(Run::new(Poison).tell(Happening::PoisonSpread { node: N[0] }).is_err());
+    fn allows_rejected_poison_but_not_spread_poison() {
+        assert_eq!(
+            TestRun::new(PoisonContainment).record(RunEvent::PoisonRejected { node: NODES[0] }),
+            Ok(())
+        );
+        assert!(TestRun::new(PoisonContainment).record(RunEvent::PoisonSpread { node: NODES[0] }).is_err());
     }
 }

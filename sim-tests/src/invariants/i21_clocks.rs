@@ -3,22 +3,22 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Invariant;
-use crate::oracle::{Custody, Oracle};
+use crate::oracle::{Oracle, Persistence};
 use crate::plan::NodeId;
-use crate::record::{EPOCH_MS, Happening, LostDisk};
+use crate::record::{DiskLoss, RunEvent, START_UNIX_MS};
 
 /// The margin for rounding and for delays within a node, in milliseconds.
-const ROUNDING_MS: u64 = 50;
+const ROUNDING_MARGIN_MS: u64 = 50;
 
 /// The age at which a timestamp must survive a power loss, in microseconds. It is several times the longest
 /// sync interval of any plan, including slack.
-const SURELY_SYNCED_US: u64 = 5_000_000;
+const SYNC_DELAY_US_MAX: u64 = 5_000_000;
 
 /// The fault-free time after which all clocks must be correct and trusted, in microseconds.
-const QUIET_US: u64 = 15_000_000;
+const FAULT_FREE_US_MIN: u64 = 15_000_000;
 
 /// The replica ID, incarnation and partition that share one series of sequence numbers.
-type Line = (u16, u32, u16);
+type SequenceKey = (u16, u32, u16);
 
 /// Checks the timestamps and dots that nodes assign to writes.
 ///
@@ -29,39 +29,40 @@ type Line = (u16, u32, u16);
 ///   for a while.
 /// - Each incarnation of a replica numbers its dots without gaps or repeats.
 #[derive(Default)]
-pub(crate) struct Clocks {
+pub(crate) struct TimestampsAndDots {
     /// The timestamps that each node must still remember, as `(at_us, hlc)` pairs in increasing order.
-    stamps: BTreeMap<NodeId, Vec<(u64, u64)>>,
-    numbers: BTreeMap<Line, u64>,
-    acting: BTreeSet<usize>,
+    timestamps: BTreeMap<NodeId, Vec<(u64, u64)>>,
+    last_sequence_numbers: BTreeMap<SequenceKey, u64>,
+    active_faults: BTreeSet<usize>,
     /// The time at which a fault last ended, in microseconds.
-    quiet_from_us: u64,
+    last_fault_end_us: u64,
 }
 
-impl Invariant for Clocks {
+impl Invariant for TimestampsAndDots {
     fn id(&self) -> &'static str {
         "I21"
     }
 
-    fn check(&mut self, at_us: u64, happening: &Happening, oracle: &Oracle) -> Result<(), String> {
-        match happening {
-            Happening::Stamped { node, replica, incarnation, partition, seq, hlc } => {
-                self.numbered((*replica, *incarnation, *partition), *seq)?;
-                self.stamped(*node, *hlc, at_us, oracle)?;
-                let is_quiet = self.acting.is_empty() && at_us > self.quiet_from_us + QUIET_US;
-                within_reach(*node, *hlc, at_us, is_quiet, oracle)
+    fn check(&mut self, at_us: u64, event: &RunEvent, oracle: &Oracle) -> Result<(), String> {
+        match event {
+            RunEvent::WriteStamped { node, replica, incarnation, partition, seq, hlc } => {
+                self.check_sequence_number((*replica, *incarnation, *partition), *seq)?;
+                self.check_timestamp_increases(*node, *hlc, at_us, oracle)?;
+                let is_quiet =
+                    self.active_faults.is_empty() && at_us > self.last_fault_end_us + FAULT_FREE_US_MIN;
+                check_not_too_far_ahead(*node, *hlc, at_us, is_quiet, oracle)
             }
-            Happening::FaultBegan { fault, .. } => {
-                self.acting.insert(*fault);
+            RunEvent::FaultStarted { fault, .. } => {
+                self.active_faults.insert(*fault);
                 Ok(())
             }
-            Happening::FaultEnded { fault, .. } => {
-                self.acting.remove(fault);
-                self.quiet_from_us = at_us;
+            RunEvent::FaultEnded { fault, .. } => {
+                self.active_faults.remove(fault);
+                self.last_fault_end_us = at_us;
                 Ok(())
             }
-            Happening::DiskLost { node, lost } => {
-                self.forget(*node, *lost, at_us, oracle);
+            RunEvent::DiskDataLost { node, loss } => {
+                self.discard_lost_timestamps(*node, *loss, at_us, oracle);
                 Ok(())
             }
             _ => Ok(()),
@@ -69,24 +70,30 @@ impl Invariant for Clocks {
     }
 }
 
-impl Clocks {
-    fn numbered(&mut self, line: Line, seq: u64) -> Result<(), String> {
-        let last = self.numbers.insert(line, seq).unwrap_or_default();
+impl TimestampsAndDots {
+    fn check_sequence_number(&mut self, key: SequenceKey, seq: u64) -> Result<(), String> {
+        let last = self.last_sequence_numbers.insert(key, seq).unwrap_or_default();
         if seq == last + 1 {
             return Ok(());
         }
-        let (replica, incarnation, partition) = line;
-        let of = format!("replica {replica}, incarnation {incarnation}, partition {partition}");
-        Err(format!("{of}: sequence number {seq} followed {last}"))
+        let (replica, incarnation, partition) = key;
+        let origin = format!("replica {replica}, incarnation {incarnation}, partition {partition}");
+        Err(format!("{origin}: sequence number {seq} followed {last}"))
     }
 
-    fn stamped(&mut self, node: NodeId, hlc: u64, at_us: u64, oracle: &Oracle) -> Result<(), String> {
-        let stamps = self.stamps.entry(node).or_default();
-        let right_ms_max = EPOCH_MS + at_us / 1_000 + oracle.plan().shape.clock_offset_ms_max;
+    fn check_timestamp_increases(
+        &mut self,
+        node: NodeId,
+        hlc: u64,
+        at_us: u64,
+        oracle: &Oracle,
+    ) -> Result<(), String> {
+        let stamps = self.timestamps.entry(node).or_default();
+        let plausible_ms_max = START_UNIX_MS + at_us / 1_000 + oracle.plan().shape.clock_offset_ms_max;
         // The bits above the 16-bit logical counter are the wall time in milliseconds. A node that issues a
         // plausible timestamp again may abandon those from its wrong clock.
-        if hlc >> 16 <= right_ms_max {
-            stamps.retain(|(_, hlc)| hlc >> 16 <= right_ms_max);
+        if hlc >> 16 <= plausible_ms_max {
+            stamps.retain(|(_, hlc)| hlc >> 16 <= plausible_ms_max);
         }
         let last = stamps.last().map_or(0, |(_, hlc)| *hlc);
         if hlc <= last {
@@ -98,13 +105,19 @@ impl Clocks {
         Ok(())
     }
 
-    fn forget(&mut self, node: NodeId, lost: LostDisk, at_us: u64, oracle: &Oracle) {
-        let Some(stamps) = self.stamps.get_mut(&node) else { return };
-        match lost {
-            LostDisk::All | LostDisk::SinceBackup { .. } => stamps.clear(),
-            LostDisk::Unsynced | LostDisk::Record => stamps.retain(|(stamped_us, _)| {
-                let is_old = stamped_us + SURELY_SYNCED_US < at_us;
-                is_old && oracle.nodes().keeps(node, Custody::Logged, (*stamped_us, *stamped_us), at_us)
+    fn discard_lost_timestamps(&mut self, node: NodeId, loss: DiskLoss, at_us: u64, oracle: &Oracle) {
+        let Some(stamps) = self.timestamps.get_mut(&node) else { return };
+        match loss {
+            DiskLoss::All | DiskLoss::SinceBackup { .. } => stamps.clear(),
+            DiskLoss::Unsynced | DiskLoss::OneRecord => stamps.retain(|(stamped_us, _)| {
+                let is_old = stamped_us + SYNC_DELAY_US_MAX < at_us;
+                is_old
+                    && oracle.nodes().retains_write(
+                        node,
+                        Persistence::Logged,
+                        (*stamped_us, *stamped_us),
+                        at_us,
+                    )
             }),
         }
     }
@@ -112,18 +125,24 @@ impl Clocks {
 
 /// Fails if a timestamp is too far ahead of the node's correct wall clock. `is_quiet` means that no fault has
 /// been active recently.
-fn within_reach(node: NodeId, hlc: u64, at_us: u64, is_quiet: bool, oracle: &Oracle) -> Result<(), String> {
+fn check_not_too_far_ahead(
+    node: NodeId,
+    hlc: u64,
+    at_us: u64,
+    is_quiet: bool,
+    oracle: &Oracle,
+) -> Result<(), String> {
     let shape = &oracle.plan().shape;
     // A timestamp that was issued while clocks disagreed may be up to twice the permitted offset ahead.
-    let reach_ms = match oracle.nodes().has_clock_trouble(node, 0, at_us) {
+    let ahead_ms_max = match oracle.nodes().had_clock_fault(node, 0, at_us) {
         false => shape.clock_offset_ms_max,
         true if is_quiet => 2 * shape.clock_offset_ms_max,
         true => return Ok(()),
     };
     let offset_ms = shape.clock_offsets_ms.get(usize::from(node.0)).copied().unwrap_or_default();
-    let wall_ms = (EPOCH_MS + at_us / 1_000).saturating_add_signed(offset_ms);
+    let wall_ms = (START_UNIX_MS + at_us / 1_000).saturating_add_signed(offset_ms);
     let ahead_ms = (hlc >> 16).saturating_sub(wall_ms);
-    if ahead_ms > reach_ms + ROUNDING_MS {
+    if ahead_ms > ahead_ms_max + ROUNDING_MARGIN_MS {
         return Err(format!("{node} issued a timestamp {ahead_ms} ms ahead of its own clock"));
     }
     Ok(())
@@ -131,74 +150,79 @@ fn within_reach(node: NodeId, hlc: u64, at_us: u64, is_quiet: bool, oracle: &Ora
 
 #[cfg(test)]
 mod tests {
-    use super::super::testing::{N, Run};
+    use super::super::testing::{NODES, TestRun};
     use super::*;
     use crate::plan::Fault;
 
-    fn stamp(run: &mut Run<Clocks>, incarnation: u32, seq: u64, ms: u64) -> Result<(), String> {
-        let hlc = (EPOCH_MS + ms) << 16;
-        run.tell(Happening::Stamped { node: N[0], replica: 1, incarnation, partition: 0, seq, hlc })
+    fn stamp_write(
+        run: &mut TestRun<TimestampsAndDots>,
+        incarnation: u32,
+        seq: u64,
+        ms: u64,
+    ) -> Result<(), String> {
+        let hlc = (START_UNIX_MS + ms) << 16;
+        run.record(RunEvent::WriteStamped { node: NODES[0], replica: 1, incarnation, partition: 0, seq, hlc })
     }
 
     #[test]
-    fn stamps_rise() {
-        let mut run = Run::new(Clocks::default());
-        stamp(&mut run, 1, 1, 10).unwrap();
-        assert_eq!(stamp(&mut run, 1, 2, 11), Ok(()));
-        assert!(stamp(&mut run, 1, 3, 11).is_err());
+    fn timestamps_must_increase() {
+        let mut run = TestRun::new(TimestampsAndDots::default());
+        stamp_write(&mut run, 1, 1, 10).unwrap();
+        assert_eq!(stamp_write(&mut run, 1, 2, 11), Ok(()));
+        assert!(stamp_write(&mut run, 1, 3, 11).is_err());
     }
 
     #[test]
-    fn stamps_of_a_wrong_clock_are_left_behind() {
-        for (first_ms, is_left) in [(600, false), (3_600_000, true)] {
-            let step = Fault::ClockStep { node: N[0], by_ms: 3_600_000 };
-            let run = Run::new(Clocks::default()).faults(&[step]);
-            let mut run = run.shaped(|plan| plan.shape.clock_offset_ms_max = 500);
-            run.begin(0).after(100);
-            stamp(&mut run, 1, 1, first_ms).unwrap();
-            assert_eq!(stamp(&mut run, 1, 2, 100).is_ok(), is_left, "{first_ms}");
+    fn timestamps_from_wrong_clock_may_be_abandoned() {
+        for (first_ms, may_go_back) in [(600, false), (3_600_000, true)] {
+            let step = Fault::ClockStep { node: NODES[0], by_ms: 3_600_000 };
+            let run = TestRun::new(TimestampsAndDots::default()).with_faults(&[step]);
+            let mut run = run.modify_plan(|plan| plan.shape.clock_offset_ms_max = 500);
+            run.start_fault(0).advance_ms(100);
+            stamp_write(&mut run, 1, 1, first_ms).unwrap();
+            assert_eq!(stamp_write(&mut run, 1, 2, 100).is_ok(), may_go_back, "{first_ms}");
         }
     }
 
     #[test]
-    fn a_clock_that_is_right_again_gives_right_stamps() {
-        let step = Fault::ClockStep { node: N[0], by_ms: 3_600_000 };
-        let mut run = Run::new(Clocks::default()).faults(&[step]);
-        run.begin(0);
-        stamp(&mut run, 1, 1, 3_600_000).unwrap();
-        run.end(0).after(QUIET_US / 1_000 - 1);
-        assert_eq!(stamp(&mut run, 1, 2, 3_600_001), Ok(()), "it may not have heard yet");
-        run.after(2);
-        assert!(stamp(&mut run, 1, 3, 3_600_002).unwrap_err().contains("ahead"));
-        assert_eq!(stamp(&mut run, 1, 4, QUIET_US / 1_000), Ok(()));
+    fn corrected_clock_must_issue_correct_timestamps() {
+        let step = Fault::ClockStep { node: NODES[0], by_ms: 3_600_000 };
+        let mut run = TestRun::new(TimestampsAndDots::default()).with_faults(&[step]);
+        run.start_fault(0);
+        stamp_write(&mut run, 1, 1, 3_600_000).unwrap();
+        run.end_fault(0).advance_ms(FAULT_FREE_US_MIN / 1_000 - 1);
+        assert_eq!(stamp_write(&mut run, 1, 2, 3_600_001), Ok(()), "it may not have heard yet");
+        run.advance_ms(2);
+        assert!(stamp_write(&mut run, 1, 3, 3_600_002).unwrap_err().contains("ahead"));
+        assert_eq!(stamp_write(&mut run, 1, 4, FAULT_FREE_US_MIN / 1_000), Ok(()));
     }
 
     #[test]
-    fn a_restart_forgets_no_stamp_that_was_on_the_disk() {
-        for (rests_ms, is_held) in [(10_000, false), (10, true)] {
-            let mut run = Run::new(Clocks::default());
-            stamp(&mut run, 1, 1, 100).unwrap();
-            run.after(rests_ms).crash(N[0], LostDisk::Unsynced);
-            assert_eq!(stamp(&mut run, 2, 1, 50).is_ok(), is_held);
+    fn synced_timestamp_must_survive_restart() {
+        for (wait_ms, is_allowed) in [(10_000, false), (10, true)] {
+            let mut run = TestRun::new(TimestampsAndDots::default());
+            stamp_write(&mut run, 1, 1, 100).unwrap();
+            run.advance_ms(wait_ms).crash_and_restart(NODES[0], DiskLoss::Unsynced);
+            assert_eq!(stamp_write(&mut run, 2, 1, 50).is_ok(), is_allowed);
         }
     }
 
     #[test]
-    fn no_peer_drags_a_clock_along() {
-        let mut run = Run::new(Clocks::default());
-        assert_eq!(stamp(&mut run, 1, 1, 500), Ok(()));
-        assert!(stamp(&mut run, 1, 2, 700).is_err());
+    fn rejects_timestamp_beyond_permitted_offset() {
+        let mut run = TestRun::new(TimestampsAndDots::default());
+        assert_eq!(stamp_write(&mut run, 1, 1, 500), Ok(()));
+        assert!(stamp_write(&mut run, 1, 2, 700).is_err());
     }
 
     #[test]
-    fn numbers_have_no_gap_and_are_used_once() {
+    fn rejects_skipped_or_reused_sequence_number() {
         for seq in [1, 3] {
-            let mut run = Run::new(Clocks::default());
-            stamp(&mut run, 1, 1, 10).unwrap();
-            assert!(stamp(&mut run, 1, seq, 20).is_err(), "{seq}");
-            let mut run = Run::new(Clocks::default());
-            stamp(&mut run, 1, 1, 10).unwrap();
-            assert_eq!(stamp(&mut run, 2, 1, 20), Ok(()), "a start has numbers of its own");
+            let mut run = TestRun::new(TimestampsAndDots::default());
+            stamp_write(&mut run, 1, 1, 10).unwrap();
+            assert!(stamp_write(&mut run, 1, seq, 20).is_err(), "{seq}");
+            let mut run = TestRun::new(TimestampsAndDots::default());
+            stamp_write(&mut run, 1, 1, 10).unwrap();
+            assert_eq!(stamp_write(&mut run, 2, 1, 20), Ok(()), "a start has numbers of its own");
         }
     }
 }

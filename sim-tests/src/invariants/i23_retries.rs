@@ -5,81 +5,87 @@ use std::collections::BTreeSet;
 use super::Invariant;
 use crate::oracle::Oracle;
 use crate::plan::SessionId;
-use crate::record::{Answer, Content, Happening, Shown};
+use crate::record::{ObservedContent, ObservedState, RequestResult, RunEvent};
 
 /// Checks that a session's counter stays within the range that its requests can add up to.
 ///
 /// Only one incarnation of one node knows an idempotency key, so a retry on another node or after a restart
 /// may be counted again.
-pub(crate) struct Retries;
+pub(crate) struct IdempotentRetries;
 
-impl Invariant for Retries {
+impl Invariant for IdempotentRetries {
     fn id(&self) -> &'static str {
         "I23"
     }
 
-    fn check(&mut self, _: u64, happening: &Happening, oracle: &Oracle) -> Result<(), String> {
-        match happening {
-            Happening::Answered {
+    fn check(&mut self, _: u64, event: &RunEvent, oracle: &Oracle) -> Result<(), String> {
+        match event {
+            RunEvent::RequestCompleted {
                 operation,
-                again,
-                answer: Answer::Read { shown: Shown::Live(content), .. },
+                is_retry,
+                result: RequestResult::Read { observed: ObservedState::Live(content), .. },
             } => {
-                let Some(call) = oracle.call((*operation, *again)) else { return Ok(()) };
-                counted(call.planned.session, content, oracle)
+                let Some(request) = oracle.request((*operation, *is_retry)) else { return Ok(()) };
+                check_counter(request.planned.session, content, oracle)
             }
-            Happening::Probed { session, shown: Shown::Live(content), .. } => {
-                counted(*session, content, oracle)
+            RunEvent::SessionProbed { session, observed: ObservedState::Live(content), .. } => {
+                check_counter(*session, content, oracle)
             }
             _ => Ok(()),
         }
     }
 }
 
-fn counted(session: SessionId, content: &Content, oracle: &Oracle) -> Result<(), String> {
-    let (least, most) = oracle.counter_range(session, &BTreeSet::new());
+fn check_counter(session: SessionId, content: &ObservedContent, oracle: &Oracle) -> Result<(), String> {
+    let (counter_min, counter_max) = oracle.counter_range(session, &BTreeSet::new());
     let counter = content.counter;
-    if (least..=most).contains(&counter) || !oracle.is_planned(session) {
+    if (counter_min..=counter_max).contains(&counter) || !oracle.is_planned(session) {
         return Ok(());
     }
     Err(format!(
-        "the counter of {session} is {counter}, but its requests add up to between {least} and {most}"
+        "the counter of {session} is {counter}, but its requests add up to between {counter_min} and {counter_max}"
     ))
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::testing::{N, Run, call, live};
+    use super::super::testing::{NODES, TestRun, default_op, live_with};
     use super::*;
     use crate::plan::{Action, NodeId};
-    use crate::record::LostDisk;
+    use crate::record::DiskLoss;
 
-    fn repeated_at(node: NodeId) -> Run<Retries> {
-        let plan = [call(Action::Create), call(Action::Add { amount: 4 }), call(Action::Read)];
-        let mut run = Run::new(Retries).plans(&plan);
-        run.made(0, N[0]).made(1, N[0]);
-        run.again(1, Answer::Acknowledged { node }).unwrap();
+    fn run_with_retry_on(node: NodeId) -> TestRun<IdempotentRetries> {
+        let plan =
+            [default_op(Action::Create), default_op(Action::Add { amount: 4 }), default_op(Action::Read)];
+        let mut run = TestRun::new(IdempotentRetries).with_operations(&plan);
+        run.ack_write(0, NODES[0]).ack_write(1, NODES[0]);
+        run.retry(1, RequestResult::Acknowledged { node }).unwrap();
         run
     }
 
-    fn counts(run: &mut Run<Retries>, counter: i64) -> Result<(), String> {
-        run.read(2, N[0], live(|content| content.counter = counter))
+    fn read_counter(run: &mut TestRun<IdempotentRetries>, counter: i64) -> Result<(), String> {
+        run.read(2, NODES[0], live_with(|content| content.counter = counter))
     }
 
     #[test]
-    fn the_same_node_counts_it_once() {
-        assert_eq!(counts(&mut repeated_at(N[0]), 4), Ok(()));
-        assert!(counts(&mut repeated_at(N[0]), 8).is_err());
-        assert_eq!(counts(&mut repeated_at(N[1]), 8), Ok(()), "another node does not know the key");
-        assert!(counts(&mut repeated_at(N[1]), 12).is_err());
+    fn retry_on_same_node_must_count_once() {
+        assert_eq!(read_counter(&mut run_with_retry_on(NODES[0]), 4), Ok(()));
+        assert!(read_counter(&mut run_with_retry_on(NODES[0]), 8).is_err());
+        assert_eq!(
+            read_counter(&mut run_with_retry_on(NODES[1]), 8),
+            Ok(()),
+            "another node does not know the key"
+        );
+        assert!(read_counter(&mut run_with_retry_on(NODES[1]), 12).is_err());
     }
 
     #[test]
-    fn a_restart_forgets_keys() {
-        let plan = [call(Action::Create), call(Action::Add { amount: 4 }), call(Action::Read)];
-        let mut run = Run::new(Retries).plans(&plan);
-        run.made(0, N[0]).made(1, N[0]).crash(N[0], LostDisk::Unsynced);
-        run.again(1, Answer::Acknowledged { node: N[0] }).unwrap();
-        assert_eq!(counts(&mut run, 8), Ok(()));
+    fn retry_after_restart_may_count_twice() {
+        let plan =
+            [default_op(Action::Create), default_op(Action::Add { amount: 4 }), default_op(Action::Read)];
+        let mut run = TestRun::new(IdempotentRetries).with_operations(&plan);
+        run.ack_write(0, NODES[0]).ack_write(1, NODES[0]).crash_and_restart(NODES[0], DiskLoss::Unsynced);
+        run.retry(1, RequestResult::Acknowledged { node: NODES[0] }).unwrap();
+        assert_eq!(read_counter(&mut run, 8), Ok(()));
     }
 }

@@ -4,9 +4,9 @@
 use std::collections::BTreeSet;
 
 use super::Invariant;
-use crate::oracle::{Call, CallId, Look, Oracle};
-use crate::plan::{Action, Token};
-use crate::record::{Happening, Shown};
+use crate::oracle::{Oracle, RequestId, SessionObservation, TrackedRequest};
+use crate::plan::{Action, TokenChoice};
+use crate::record::{ObservedState, RunEvent};
 
 /// Checks that no node reports a session or ID as unknown while a responsive node stores it as live.
 ///
@@ -15,103 +15,126 @@ use crate::record::{Happening, Shown};
 ///
 /// The check is skipped during faults on individual links, because a neighbor may respond on behalf of a node
 /// whose writes it has not received yet.
-pub(crate) struct Denials;
+pub(crate) struct NoFalseDenials;
 
-impl Invariant for Denials {
+impl Invariant for NoFalseDenials {
     fn id(&self) -> &'static str {
         "I26"
     }
 
-    fn check(&mut self, at_us: u64, happening: &Happening, oracle: &Oracle) -> Result<(), String> {
-        let Happening::Answered { operation, again, .. } = happening else { return Ok(()) };
-        let call = oracle.call((*operation, *again)).filter(|call| call.planned.action.shows_id());
-        let Some(call) = call.filter(|call| is_judged(call, oracle)) else { return Ok(()) };
-        let Some((node, Shown::Absent)) = oracle.shown_by(call) else { return Ok(()) };
-        let session = call.planned.session;
-        let holders = oracle.nodes().answering(call.invoked_us, at_us);
-        let held: BTreeSet<CallId> =
-            holders.flat_map(|holder| oracle.made_at(session, holder, call.invoked_us, at_us)).collect();
-        let look = Look { session, shown: &Shown::Absent, by: call.shows, node, until_us: at_us };
-        oracle.check_look(look, &held).map_err(|what| format!("{what}, and a running node stores it"))
+    fn check(&mut self, at_us: u64, event: &RunEvent, oracle: &Oracle) -> Result<(), String> {
+        let RunEvent::RequestCompleted { operation, is_retry, .. } = event else { return Ok(()) };
+        let request =
+            oracle.request((*operation, *is_retry)).filter(|request| request.planned.action.presents_id());
+        let Some(request) = request.filter(|request| is_checkable(request, oracle)) else { return Ok(()) };
+        let Some((node, ObservedState::Absent)) = oracle.state_observed_by(request) else { return Ok(()) };
+        let session = request.planned.session;
+        let holders = oracle.nodes().responsive_nodes(request.sent_us, at_us);
+        let required: BTreeSet<RequestId> = holders
+            .flat_map(|holder| oracle.retained_local_writes(session, holder, request.sent_us, at_us))
+            .collect();
+        let observation = SessionObservation {
+            session,
+            observed: &ObservedState::Absent,
+            presented_id: request.presented_id,
+            node,
+            until_us: at_us,
+        };
+        oracle
+            .check_observation(observation, &required)
+            .map_err(|detail| format!("{detail}, and a running node stores it"))
     }
 }
 
 /// Returns whether the invariant applies to a request, given the network, the layout and any logouts of the
 /// session.
-fn is_judged(call: &Call, oracle: &Oracle) -> bool {
+fn is_checkable(request: &TrackedRequest, oracle: &Oracle) -> bool {
     let nodes = oracle.nodes();
-    let ends = |other: &Call| other.planned.action == Action::Revoke;
-    nodes.is_cut_by_region_alone(call.invoked_us)
-        && (nodes.is_network_whole() || call.planned.token == Token::None)
-        && !nodes.is_layout_changed()
-        && !oracle.effects(call.planned.session).any(ends)
-        && !oracle.may_be_logged_out(call.planned.session)
+    let is_revoke = |other: &TrackedRequest| other.planned.action == Action::Revoke;
+    nodes.has_only_region_isolation(request.sent_us)
+        && (nodes.is_network_healthy() || request.planned.token == TokenChoice::None)
+        && !nodes.may_have_rebalanced()
+        && !oracle.possible_writes(request.planned.session).any(is_revoke)
+        && !oracle.may_be_logged_out(request.planned.session)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::testing::{N, Run, call};
+    use super::super::testing::{NODES, TestRun, default_op};
     use super::*;
-    use crate::plan::{Cut, Fault, PlannedOperation};
-    use crate::record::{IdName, Refusal};
+    use crate::plan::{Fault, PartitionMode, PlannedOperation};
+    use crate::record::{IdVersion, Rejection};
 
     const READ: usize = 1;
-    const READ_BY_TOKEN: usize = 2;
+    const READ_WITH_TOKEN: usize = 2;
     const ROTATE: usize = 3;
     const REVOKE: usize = 4;
     const TOUCH: usize = 5;
 
     /// Returns a run whose session was created on node 0, 20 seconds after the start.
-    fn run(faults: &[Fault]) -> Run<Denials> {
-        let read = call(Action::Read);
-        let by_token = PlannedOperation { token: Token::Own, ..read };
-        let rotate = call(Action::Rotate { grace_ms: 0 });
-        let plan = [call(Action::Create), read, by_token, rotate, call(Action::Revoke), call(Action::Touch)];
-        let mut run = Run::new(Denials).plans(&plan).faults(faults);
-        run.after(20_000).made(0, N[0]);
+    fn run_with_faults(faults: &[Fault]) -> TestRun<NoFalseDenials> {
+        let read = default_op(Action::Read);
+        let by_token = PlannedOperation { token: TokenChoice::Own, ..read };
+        let rotate = default_op(Action::Rotate { grace_ms: 0 });
+        let plan = [
+            default_op(Action::Create),
+            read,
+            by_token,
+            rotate,
+            default_op(Action::Revoke),
+            default_op(Action::Touch),
+        ];
+        let mut run = TestRun::new(NoFalseDenials).with_operations(&plan).with_faults(faults);
+        run.advance_ms(20_000).ack_write(0, NODES[0]);
         run
     }
 
     #[test]
-    fn what_a_node_holds_is_denied_by_no_other_one() {
-        assert!(run(&[]).read(READ, N[3], Shown::Absent).unwrap_err().contains("node 3"));
-        assert!(run(&[]).refused(TOUCH, Refusal::NotFound).is_err(), "nor to a writer");
-        assert_eq!(run(&[]).refused(READ, Refusal::NotYet), Ok(()), "that is no denial");
-        let mut before = run(&[]);
-        before.made(REVOKE, N[0]);
-        assert_eq!(before.read(READ, N[3], Shown::Absent), Ok(()), "it has ended");
+    fn rejects_not_found_for_session_live_on_another_node() {
+        assert!(
+            run_with_faults(&[]).read(READ, NODES[3], ObservedState::Absent).unwrap_err().contains("node 3")
+        );
+        assert!(run_with_faults(&[]).reject(TOUCH, Rejection::NotFound).is_err(), "nor to a writer");
+        assert_eq!(run_with_faults(&[]).reject(READ, Rejection::NotYet), Ok(()), "that is no denial");
+        let mut revoked = run_with_faults(&[]);
+        revoked.ack_write(REVOKE, NODES[0]);
+        assert_eq!(revoked.read(READ, NODES[3], ObservedState::Absent), Ok(()), "it has ended");
     }
 
     #[test]
-    fn an_id_is_known_as_soon_as_its_rotation_is_made() {
-        let mut rotated = run(&[]);
-        rotated.made(ROTATE, N[0]).by(IdName::Of(ROTATE));
-        assert!(rotated.read(READ, N[3], Shown::Absent).is_err());
+    fn rejects_not_found_for_newly_rotated_id() {
+        let mut rotated = run_with_faults(&[]);
+        rotated.ack_write(ROTATE, NODES[0]).present_id(IdVersion::FromRotation(ROTATE));
+        assert!(rotated.read(READ, NODES[3], ObservedState::Absent).is_err());
     }
 
     #[test]
-    fn a_region_that_is_cut_off_may_know_it_but_single_links_are_not_judged() {
-        let mut cut = run(&[Fault::RegionCut { region: 0, cut: Cut::Drop }]);
-        cut.begin(0);
-        assert!(cut.read(READ, N[3], Shown::Absent).is_err());
-        assert_eq!(cut.read(READ_BY_TOKEN, N[3], Shown::Absent), Ok(()), "the token proves it");
-        let mut clogged = run(&[Fault::Clog { from: N[0], to: N[3] }]);
-        clogged.begin(0);
-        assert_eq!(clogged.read(READ, N[3], Shown::Absent), Ok(()));
-        clogged.end(0).after(1_000);
-        assert_eq!(clogged.read(READ, N[3], Shown::Absent), Ok(()), "links come back one by one");
-        assert!(clogged.after(20_000).read(READ, N[3], Shown::Absent).is_err());
+    fn applies_during_region_isolation_but_not_link_faults() {
+        let mut isolated = run_with_faults(&[Fault::RegionCut { region: 0, cut: PartitionMode::Drop }]);
+        isolated.start_fault(0);
+        assert!(isolated.read(READ, NODES[3], ObservedState::Absent).is_err());
+        assert_eq!(
+            isolated.read(READ_WITH_TOKEN, NODES[3], ObservedState::Absent),
+            Ok(()),
+            "the token proves it"
+        );
+        let mut clogged = run_with_faults(&[Fault::Clog { from: NODES[0], to: NODES[3] }]);
+        clogged.start_fault(0);
+        assert_eq!(clogged.read(READ, NODES[3], ObservedState::Absent), Ok(()));
+        clogged.end_fault(0).advance_ms(1_000);
+        assert_eq!(clogged.read(READ, NODES[3], ObservedState::Absent), Ok(()), "links come back one by one");
+        assert!(clogged.advance_ms(20_000).read(READ, NODES[3], ObservedState::Absent).is_err());
     }
 
     #[test]
-    fn who_does_not_answer_cannot_be_asked() {
+    fn allows_not_found_if_storing_node_is_unresponsive() {
         use crate::record::NodeState::{Down, Paused, Up};
         for state in [Down, Paused] {
-            let mut run = run(&[]);
-            run.state(N[0], state);
-            assert_eq!(run.read(READ, N[3], Shown::Absent), Ok(()), "{state:?}");
-            run.state(N[0], Up).after(1_000);
-            assert_eq!(run.read(READ, N[3], Shown::Absent), Ok(()), "{state:?}, a moment ago");
+            let mut run = run_with_faults(&[]);
+            run.set_node_state(NODES[0], state);
+            assert_eq!(run.read(READ, NODES[3], ObservedState::Absent), Ok(()), "{state:?}");
+            run.set_node_state(NODES[0], Up).advance_ms(1_000);
+            assert_eq!(run.read(READ, NODES[3], ObservedState::Absent), Ok(()), "{state:?}, a moment ago");
         }
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::Invariant;
 use crate::oracle::Oracle;
 use crate::plan::{Action, NodeId, SessionId};
-use crate::record::{Happening, Shown};
+use crate::record::{ObservedState, RunEvent};
 
 /// Checks that each node ends the run with no more live sessions per principal than the policy allows.
 ///
@@ -14,24 +14,24 @@ use crate::record::{Happening, Shown};
 ///
 /// A session does not count if its login may have been lost in a disk failure, because the principal's
 /// session list may have lost it too.
-pub(crate) struct SessionsMax;
+pub(crate) struct SessionLimit;
 
-impl Invariant for SessionsMax {
+impl Invariant for SessionLimit {
     fn id(&self) -> &'static str {
         "I27"
     }
 
-    fn check(&mut self, _: u64, _: &Happening, _: &Oracle) -> Result<(), String> {
+    fn check(&mut self, _: u64, _: &RunEvent, _: &Oracle) -> Result<(), String> {
         Ok(())
     }
 
     fn finish(&mut self, oracle: &Oracle) -> Result<(), String> {
         let Some(allowed) = oracle.plan().shape.sessions_max else { return Ok(()) };
         let mut live: BTreeMap<(NodeId, String), Vec<SessionId>> = BTreeMap::new();
-        for (session, node, _, shown, _) in oracle.compared() {
-            let Shown::Live(content) = shown else { continue };
+        for (session, node, _, observed, _) in oracle.final_probes() {
+            let ObservedState::Live(content) = observed else { continue };
             let Some(principal) = &content.principal else { continue };
-            if is_listed(session, principal, oracle) {
+            if has_durable_login(session, principal, oracle) {
                 live.entry((node, principal.clone())).or_default().push(session);
             }
         }
@@ -47,44 +47,51 @@ impl Invariant for SessionsMax {
 }
 
 /// Returns whether the principal has a durable login to the session.
-fn is_listed(session: SessionId, principal: &str, oracle: &Oracle) -> bool {
+fn has_durable_login(session: SessionId, principal: &str, oracle: &Oracle) -> bool {
     let is_login =
-        |action| matches!(action, Action::Login { principal: of } if format!("p{of}") == principal);
-    oracle.calls(session).any(|call| is_login(call.planned.action) && oracle.must_survive(call))
+        |action| matches!(action, Action::Login { principal: number } if format!("p{number}") == principal);
+    oracle
+        .session_requests(session)
+        .any(|request| is_login(request.planned.action) && oracle.must_survive(request))
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::testing::{N, Run, live, synced};
+    use super::super::testing::{NODES, TestRun, live_with, synced_op};
     use super::*;
     use crate::plan::PlannedOperation;
     use crate::record::Phase;
 
     const LOGIN: Action = Action::Login { principal: 1 };
 
-    fn shown() -> Shown {
-        live(|content| content.principal = Some("p1".into()))
+    fn logged_in_state() -> ObservedState {
+        live_with(|content| content.principal = Some("p1".into()))
     }
 
     /// Finishes a run in which a principal logged in to two sessions. Node 1 reports the first as live, and
     /// the other as `second`.
-    fn end(allowed: Option<u64>, second: Shown) -> Result<(), String> {
-        let other = |action| PlannedOperation { session: SessionId(1), ..synced(action) };
-        let plan = [synced(Action::Create), synced(LOGIN), other(Action::Create), other(LOGIN)];
-        let run = Run::new(SessionsMax).plans(&plan);
-        let mut run = run.shaped(|plan| plan.shape.sessions_max = allowed);
-        run.made(0, N[0]).made(1, N[0]).made(2, N[0]).made(3, N[0]);
-        run.phase(Phase::Comparison).probe(N[1], shown(), 1).unwrap();
-        let (node, session) = (N[1], SessionId(1));
-        run.tell(Happening::Probed { node, session, shown: second, state_hash: 2 }).unwrap();
+    fn finish_with_two_sessions(allowed: Option<u64>, second: ObservedState) -> Result<(), String> {
+        let other = |action| PlannedOperation { session: SessionId(1), ..synced_op(action) };
+        let plan = [synced_op(Action::Create), synced_op(LOGIN), other(Action::Create), other(LOGIN)];
+        let run = TestRun::new(SessionLimit).with_operations(&plan);
+        let mut run = run.modify_plan(|plan| plan.shape.sessions_max = allowed);
+        run.ack_write(0, NODES[0]).ack_write(1, NODES[0]).ack_write(2, NODES[0]).ack_write(3, NODES[0]);
+        run.enter_phase(Phase::Comparison).probe(NODES[1], logged_in_state(), 1).unwrap();
+        let node = NODES[1];
+        let session = SessionId(1);
+        run.record(RunEvent::SessionProbed { node, session, observed: second, state_hash: 2 }).unwrap();
         run.finish()
     }
 
     #[test]
-    fn the_policy_holds_in_the_end() {
-        assert!(end(Some(1), shown()).unwrap_err().contains("2 live sessions of p1"));
-        assert_eq!(end(Some(1), Shown::Revoked), Ok(()));
-        assert_eq!(end(Some(2), shown()), Ok(()));
-        assert_eq!(end(None, shown()), Ok(()));
+    fn enforces_session_limit_after_convergence() {
+        assert!(
+            finish_with_two_sessions(Some(1), logged_in_state())
+                .unwrap_err()
+                .contains("2 live sessions of p1")
+        );
+        assert_eq!(finish_with_two_sessions(Some(1), ObservedState::Revoked), Ok(()));
+        assert_eq!(finish_with_two_sessions(Some(2), logged_in_state()), Ok(()));
+        assert_eq!(finish_with_two_sessions(None, logged_in_state()), Ok(()));
     }
 }

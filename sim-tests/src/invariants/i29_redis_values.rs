@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::Invariant;
 use crate::oracle::Oracle;
 use crate::oracle::redis::KeyHistory;
-use crate::record::Happening;
+use crate::record::RunEvent;
 
 /// Checks that every reply matches a write that has not been superseded.
 ///
@@ -18,38 +18,45 @@ impl Invariant for RedisValues {
         "I29"
     }
 
-    fn check(&mut self, _: u64, _: &Happening, _: &Oracle) -> Result<(), String> {
+    fn check(&mut self, _: u64, _: &RunEvent, _: &Oracle) -> Result<(), String> {
         Ok(())
     }
 
     fn finish(&mut self, oracle: &Oracle) -> Result<(), String> {
-        oracle.check_redis_keys(|history| explained(history).and_then(|()| converged(history)))
+        oracle.check_redis_keys(|history| {
+            check_replies_match_writes(history).and_then(|()| check_final_reads_agree(history))
+        })
     }
 }
 
-fn explained(history: &KeyHistory<'_>) -> Result<(), String> {
+fn check_replies_match_writes(history: &KeyHistory<'_>) -> Result<(), String> {
     if let Some(operation) = history.malformed.first() {
         return Err(format!("{operation} has a malformed reply"));
     }
-    let Some(wrong) = history.observations.iter().find(|observation| history.sources(observation).is_empty())
+    let Some(unexplained) =
+        history.observations.iter().find(|observation| history.possible_sources(observation).is_empty())
     else {
         return Ok(());
     };
-    let reader = wrong.operation;
+    let reader = unexplained.operation;
     let mut writes = history.operations.iter().rev();
-    let latest = writes.find(|write| history.overwrites(write, wrong.slot) && history.reaches(write, reader));
+    let latest = writes
+        .find(|write| history.overwrites(write, unexplained.slot) && history.must_be_visible(write, reader));
     let after = latest.map(|write| format!(" after {write}")).unwrap_or_default();
-    Err(format!("{reader} saw {:?} in slot {}, which no write explains{after}", wrong.seen, wrong.slot))
+    Err(format!(
+        "{reader} saw {:?} in slot {}, which no write explains{after}",
+        unexplained.observed, unexplained.slot
+    ))
 }
 
-fn converged(history: &KeyHistory<'_>) -> Result<(), String> {
-    if !history.is_settled() {
+fn check_final_reads_agree(history: &KeyHistory<'_>) -> Result<(), String> {
+    if !history.is_stable_during_final_reads() {
         return Ok(());
     }
-    let mut firsts = BTreeMap::new();
+    let mut first_by_slot = BTreeMap::new();
     for observation in history.observations.iter().filter(|observation| observation.operation.is_final) {
-        let first = *firsts.entry(observation.slot).or_insert(observation);
-        if first.seen != observation.seen {
+        let first = *first_by_slot.entry(observation.slot).or_insert(observation);
+        if first.observed != observation.observed {
             return Err(format!(
                 "{} and {} disagree at the end of the run",
                 first.operation, observation.operation

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use super::Invariant;
 use crate::oracle::Oracle;
-use crate::oracle::redis::{KeyHistory, Operation, Seen};
-use crate::plan::redis::{Command, Family};
-use crate::record::{Happening, RedisReply};
+use crate::oracle::redis::{KeyHistory, ObservedValue, Operation};
+use crate::plan::redis::{Command, KeyKind};
+use crate::record::{RedisReply, RunEvent};
 
 /// Checks that counters are exact, that no two commands replace the same version of a key, and that no client
 /// sees half of a transfer.
@@ -17,34 +17,38 @@ impl Invariant for RedisAtomicity {
         "I30"
     }
 
-    fn check(&mut self, _: u64, _: &Happening, _: &Oracle) -> Result<(), String> {
+    fn check(&mut self, _: u64, _: &RunEvent, _: &Oracle) -> Result<(), String> {
         Ok(())
     }
 
     fn finish(&mut self, oracle: &Oracle) -> Result<(), String> {
-        oracle.check_redis_keys(|history| match history.key.family {
+        oracle.check_redis_keys(|history| match history.key.kind {
             // Atomicity is guaranteed only within a region, so skip keys that several regions write.
-            _ if history.key.home.is_none() => Ok(()),
-            Family::Counter => counted(history),
-            Family::Pair => replaced_once(history).and_then(|()| untorn(history)),
-            _ => replaced_once(history),
+            _ if history.key.home_region.is_none() => Ok(()),
+            KeyKind::Counter => check_counter(history),
+            KeyKind::Pair => {
+                check_versions_replaced_once(history).and_then(|()| check_no_torn_transfer(history))
+            }
+            _ => check_versions_replaced_once(history),
         })
     }
 }
 
 /// Fails if two commands replaced the same version of a slot. This detects two holders of one lock, two
 /// `GETDEL`s of one value, and lost updates.
-fn replaced_once(history: &KeyHistory<'_>) -> Result<(), String> {
+fn check_versions_replaced_once(history: &KeyHistory<'_>) -> Result<(), String> {
     let mut successors: BTreeMap<(u8, Option<usize>), Vec<&Operation>> = BTreeMap::new();
     for observation in &history.observations {
         let operation = observation.operation;
         // The version that an operation replaced is known only if exactly one write can explain its reply.
-        let [source] = history.sources(observation)[..] else { continue };
+        let [source] = history.possible_sources(observation)[..] else { continue };
         if !history.overwrites(operation, observation.slot) {
             continue;
         }
         let rivals = successors.entry((observation.slot, source.map(|write| write.request.id))).or_default();
-        if let Some(rival) = rivals.iter().find(|rival| history.health.is_one_server(rival, operation)) {
+        if let Some(rival) =
+            rivals.iter().find(|rival| history.health.acts_as_single_server(rival, operation))
+        {
             return Err(format!("{rival} and {operation} both replaced the same version"));
         }
         rivals.push(operation);
@@ -54,17 +58,20 @@ fn replaced_once(history: &KeyHistory<'_>) -> Result<(), String> {
 
 /// Fails if a reader saw different values in the two keys of a pair. They may differ only after a transfer
 /// that failed, or that ran while the region was exempt.
-fn untorn(history: &KeyHistory<'_>) -> Result<(), String> {
+fn check_no_torn_transfer(history: &KeyHistory<'_>) -> Result<(), String> {
     // Each operation on a pair contributes two consecutive observations, one per key.
     for pair in history.observations.chunks_exact(2) {
         let reader = pair[0].operation;
-        let is_whole = |seen: Seen| match seen {
-            Seen::Exactly(Some(id)) => history
-                .operation(id)
-                .is_some_and(|write| write.is_acknowledged() && history.health.is_one_server(write, reader)),
+        let must_be_atomic = |seen: ObservedValue| match seen {
+            ObservedValue::Exactly(Some(id)) => history.operation(id).is_some_and(|write| {
+                write.is_acknowledged() && history.health.acts_as_single_server(write, reader)
+            }),
             _ => true,
         };
-        if pair[0].seen != pair[1].seen && is_whole(pair[0].seen) && is_whole(pair[1].seen) {
+        if pair[0].observed != pair[1].observed
+            && must_be_atomic(pair[0].observed)
+            && must_be_atomic(pair[1].observed)
+        {
             return Err(format!("{reader} saw half of a transfer"));
         }
     }
@@ -73,25 +80,28 @@ fn untorn(history: &KeyHistory<'_>) -> Result<(), String> {
 
 /// Fails if a counter lost an increment, counted more increments than were sent, or differs between regions
 /// at the end of the run.
-fn counted(history: &KeyHistory<'_>) -> Result<(), String> {
+fn check_counter(history: &KeyHistory<'_>) -> Result<(), String> {
     let increments = || history.operations.iter().filter(|other| other.request.command == Command::Increment);
     let mut final_count = None;
     for operation in history.operations.iter().filter(|operation| operation.is_acknowledged()) {
-        let count = count_of(operation).ok_or_else(|| format!("{operation} has a malformed reply"))?;
+        let count = parse_count(operation).ok_or_else(|| format!("{operation} has a malformed reply"))?;
         if count > increments().filter(|increment| !operation.precedes(increment)).count() {
             return Err(format!("{operation} counts more increments than were sent"));
         }
-        if operation.is_final && history.is_settled() && *final_count.get_or_insert(count) != count {
+        if operation.is_final
+            && history.is_stable_during_final_reads()
+            && *final_count.get_or_insert(count) != count
+        {
             return Err(format!("{operation} disagrees with another region at the end of the run"));
         }
         for increment in increments().filter(|increment| increment.request.id != operation.request.id) {
-            let Some(earlier_count) = count_of(increment) else { continue };
-            let from_us = increment.start.us.min(operation.start.us);
-            let until_us = increment.end.us.max(operation.end.us);
+            let Some(earlier_count) = parse_count(increment) else { continue };
+            let from_us = increment.start.at_us.min(operation.start.at_us);
+            let until_us = increment.end.at_us.max(operation.end.at_us);
             let is_lost = increment.precedes(operation) && count < earlier_count;
             let is_repeated = !operation.is_read() && count == earlier_count;
             if (is_lost || is_repeated)
-                && history.health.is_one_server_during(increment.request.region, from_us, until_us)
+                && history.health.acts_as_single_server_during(increment.request.region, from_us, until_us)
             {
                 return Err(format!("the result of {operation} does not include {increment}"));
             }
@@ -100,7 +110,7 @@ fn counted(history: &KeyHistory<'_>) -> Result<(), String> {
     Ok(())
 }
 
-fn count_of(operation: &Operation) -> Option<usize> {
+fn parse_count(operation: &Operation) -> Option<usize> {
     match &operation.reply {
         RedisReply::Nil => Some(0),
         RedisReply::Integer(count) => usize::try_from(*count).ok(),

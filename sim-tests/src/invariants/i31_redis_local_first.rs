@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use super::Invariant;
 use crate::oracle::Oracle;
 use crate::oracle::redis::{KeyHistory, Operation};
-use crate::plan::redis::{Command, Family};
-use crate::record::Happening;
+use crate::plan::redis::{Command, KeyKind};
+use crate::record::RunEvent;
 
 /// The latency limit for a command in a healthy region. It is below the 300 ms for which a node waits for an
 /// unresponsive peer.
@@ -21,7 +21,7 @@ impl Invariant for RedisLocalFirst {
         "I31"
     }
 
-    fn check(&mut self, _: u64, _: &Happening, _: &Oracle) -> Result<(), String> {
+    fn check(&mut self, _: u64, _: &RunEvent, _: &Oracle) -> Result<(), String> {
         Ok(())
     }
 
@@ -29,7 +29,10 @@ impl Invariant for RedisLocalFirst {
         // Replies are sent in order, so one read that queries other regions may delay its whole pipeline.
         let mut may_wait = BTreeSet::new();
         oracle.check_redis_keys(|history| {
-            let remote = history.operations.iter().filter(|read| is_lookup(read) && !is_known(history, read));
+            let remote = history
+                .operations
+                .iter()
+                .filter(|read| may_query_other_regions(read) && !is_known_in_region(history, read));
             may_wait.extend(remote.map(|read| read.request.pipeline));
             Ok(())
         })?;
@@ -37,16 +40,17 @@ impl Invariant for RedisLocalFirst {
             let is_late = |operation: &Operation| {
                 // Commands on one key run sequentially, so allow extra time for each earlier command in the
                 // pipeline.
-                let turn = (operation.request.id - operation.request.pipeline) as u64;
-                operation.returned_us - operation.start.us > LATENCY_US_MAX + turn * LATENCY_US_MAX / 4
+                let pipeline_position = (operation.request.id - operation.request.pipeline) as u64;
+                operation.returned_us - operation.start.at_us
+                    > LATENCY_US_MAX + pipeline_position * LATENCY_US_MAX / 4
             };
-            let wrong = history.operations.iter().find(|operation| {
+            let violation = history.operations.iter().find(|operation| {
                 (!operation.is_acknowledged() || is_late(operation))
                     && !operation.is_final
                     && !may_wait.contains(&operation.request.pipeline)
-                    && history.health.is_undisturbed(operation)
+                    && history.health.was_healthy_during(operation)
             });
-            wrong.map_or(Ok(()), |operation| {
+            violation.map_or(Ok(()), |operation| {
                 Err(format!("{operation} failed or was too slow in a healthy region"))
             })
         })
@@ -55,24 +59,24 @@ impl Invariant for RedisLocalFirst {
 
 /// Returns whether a command queries other regions for an unknown key. Reads do, and so does `GETDEL`,
 /// because a one-time token may have been written in another region.
-fn is_lookup(operation: &Operation) -> bool {
-    operation.is_read() || operation.request.command == Command::Take
+fn may_query_other_regions(operation: &Operation) -> bool {
+    operation.is_read() || operation.request.command == Command::GetDel
 }
 
 /// Returns whether the reader's region must have a record of the key. Among deleted keys, only sessions keep
 /// their tombstones.
-fn is_known(history: &KeyHistory<'_>, read: &Operation) -> bool {
-    let is_session = matches!(history.key.family, Family::ExpressSession | Family::PhpSession);
-    let may_be_gone = history.key.family == Family::Set
-        || history.key.family == Family::Hash
+fn is_known_in_region(history: &KeyHistory<'_>, read: &Operation) -> bool {
+    let is_session = matches!(history.key.kind, KeyKind::ExpressSession | KeyKind::PhpSession);
+    let may_be_gone = history.key.kind == KeyKind::Set
+        || history.key.kind == KeyKind::Hash
         || history
             .operations
             .iter()
             .any(|other| (other.is_delete() || other.has_ttl()) && !read.precedes(other));
     let creates = |write: &Operation| {
         !write.is_delete()
-            && (history.overwrites(write, 0) || history.key.family == Family::Counter && !write.is_read())
+            && (history.overwrites(write, 0) || history.key.kind == KeyKind::Counter && !write.is_read())
     };
     (is_session || !may_be_gone)
-        && history.operations.iter().any(|write| creates(write) && history.reaches(write, read))
+        && history.operations.iter().any(|write| creates(write) && history.must_be_visible(write, read))
 }

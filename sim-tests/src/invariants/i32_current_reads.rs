@@ -2,13 +2,13 @@
 //! the region's nodes are connected.
 
 use super::Invariant;
-use crate::oracle::{Call, Oracle};
+use crate::oracle::{Oracle, TrackedRequest};
 use crate::plan::{Action, Level, NodeId, SessionId};
-use crate::record::{Answer, Happening, Shown};
+use crate::record::{ObservedState, RequestResult, RunEvent};
 
 /// The time within which a revocation must take effect in its region, in microseconds, as stated in
 /// `docs/operate/recovery.md`.
-const BOUND_US: u64 = 5_000_000;
+const REVOCATION_DELAY_US_MAX: u64 = 5_000_000;
 
 /// Checks that a node does not serve a session that was revoked in its region over five seconds earlier, even
 /// after an outage, pause or restore.
@@ -16,60 +16,71 @@ const BOUND_US: u64 = 5_000_000;
 /// The check requires that local links were healthy during those five seconds, and that the revoking node
 /// kept running and still had the revocation. Nodes with clock or disk faults are exempt, because those
 /// faults delay writes by design.
-pub(crate) struct CurrentReads;
+pub(crate) struct RegionalRevocation;
 
-impl Invariant for CurrentReads {
+impl Invariant for RegionalRevocation {
     fn id(&self) -> &'static str {
         "I32"
     }
 
-    fn check(&mut self, at_us: u64, happening: &Happening, oracle: &Oracle) -> Result<(), String> {
-        match happening {
-            Happening::Answered {
+    fn check(&mut self, at_us: u64, event: &RunEvent, oracle: &Oracle) -> Result<(), String> {
+        match event {
+            RunEvent::RequestCompleted {
                 operation,
-                again,
-                answer: Answer::Read { node, shown: Shown::Live(_) },
+                is_retry,
+                result: RequestResult::Read { node, observed: ObservedState::Live(_) },
             } => {
-                let Some(call) = oracle.call((*operation, *again)) else { return Ok(()) };
-                served(*node, call.planned.session, (call.invoked_us, at_us), oracle)
+                let Some(request) = oracle.request((*operation, *is_retry)) else { return Ok(()) };
+                check_not_revoked_in_region(*node, request.planned.session, (request.sent_us, at_us), oracle)
             }
             // A core-level probe reads the engine directly, so it does not count as a served request.
-            Happening::Probed { node, session, shown: Shown::Live(_), .. }
+            RunEvent::SessionProbed { node, session, observed: ObservedState::Live(_), .. }
                 if oracle.plan().level == Level::Full =>
             {
-                served(*node, *session, (oracle.probed_us_min(at_us), at_us), oracle)
+                check_not_revoked_in_region(
+                    *node,
+                    *session,
+                    (oracle.probe_start_us_min(at_us), at_us),
+                    oracle,
+                )
             }
             _ => Ok(()),
         }
     }
 }
 
-fn served(
+fn check_not_revoked_in_region(
     node: NodeId,
     session: SessionId,
-    (asked_us, at_us): (u64, u64),
+    (sent_us, at_us): (u64, u64),
     oracle: &Oracle,
 ) -> Result<(), String> {
     let nodes = oracle.nodes();
-    let from_us = asked_us.saturating_sub(BOUND_US);
-    let is_sound =
-        |node| !nodes.has_clock_trouble(node, 0, at_us) && !nodes.has_disk_trouble(node, from_us, at_us);
-    let binding = |call: &Call| {
-        let (by, acknowledged_us) = call.acknowledged().filter(|_| call.planned.action == Action::Revoke)?;
-        let binds = acknowledged_us < from_us
-            && nodes.region(by).is_some_and(|region| nodes.region(node) == Some(region))
-            && nodes.are_regions_connected(from_us, at_us)
-            && nodes.has_run_since(by, from_us)
-            && nodes.keeps(by, call.custody(), (call.invoked_us, acknowledged_us), at_us)
-            && is_sound(by)
-            && is_sound(node);
-        binds.then_some((by, acknowledged_us))
+    let from_us = sent_us.saturating_sub(REVOCATION_DELAY_US_MAX);
+    let is_healthy =
+        |node| !nodes.had_clock_fault(node, 0, at_us) && !nodes.had_disk_fault(node, from_us, at_us);
+    let enforceable_revocation = |request: &TrackedRequest| {
+        let (revoking_node, acknowledged_us) =
+            request.acknowledged_at().filter(|_| request.planned.action == Action::Revoke)?;
+        let is_enforceable = acknowledged_us < from_us
+            && nodes.region(revoking_node).is_some_and(|region| nodes.region(node) == Some(region))
+            && nodes.are_local_links_healthy(from_us, at_us)
+            && nodes.has_run_since(revoking_node, from_us)
+            && nodes.retains_write(
+                revoking_node,
+                request.persistence(),
+                (request.sent_us, acknowledged_us),
+                at_us,
+            )
+            && is_healthy(revoking_node)
+            && is_healthy(node);
+        is_enforceable.then_some((revoking_node, acknowledged_us))
     };
-    match oracle.calls(session).find_map(binding) {
-        Some((by, acknowledged_us)) => Err(format!(
-            "{node} served {session}, but {by} in the same region had acknowledged its revocation {} ms \
+    match oracle.session_requests(session).find_map(enforceable_revocation) {
+        Some((revoking_node, acknowledged_us)) => Err(format!(
+            "{node} served {session}, but {revoking_node} in the same region had acknowledged its revocation {} ms \
              earlier",
-            (asked_us - acknowledged_us) / 1_000
+            (sent_us - acknowledged_us) / 1_000
         )),
         None => Ok(()),
     }

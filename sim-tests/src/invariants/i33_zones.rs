@@ -3,33 +3,40 @@
 use super::Invariant;
 use crate::oracle::Oracle;
 use crate::plan::{Consistency, Fault};
-use crate::record::{Answer, Happening};
+use crate::record::{RequestResult, RunEvent};
 
 /// Checks that `LocalQuorum` writes reach their quorum while one zone is down.
 ///
 /// The check applies only to plans without other faults, because any other fault could disable a second
 /// replica.
-pub(crate) struct Zones;
+pub(crate) struct ZoneFailureQuorum;
 
-impl Invariant for Zones {
+impl Invariant for ZoneFailureQuorum {
     fn id(&self) -> &'static str {
         "I33"
     }
 
-    fn check(&mut self, _: u64, happening: &Happening, oracle: &Oracle) -> Result<(), String> {
-        let Happening::Answered { operation, again, answer: Answer::Partly { node } } = happening else {
+    fn check(&mut self, _: u64, event: &RunEvent, oracle: &Oracle) -> Result<(), String> {
+        let RunEvent::RequestCompleted {
+            operation,
+            is_retry,
+            result: RequestResult::PartialSuccess { node },
+        } = event
+        else {
             return Ok(());
         };
         let plan = oracle.plan();
         let has_three_zones =
             |region: usize| plan.shape.regions.get(region).is_some_and(|region| region.nodes >= 3);
-        let is_judged = matches!(&plan.faults[..], [only] if matches!(only.fault, Fault::ZoneLoss { .. }))
+        let is_checkable = matches!(&plan.faults[..], [only] if matches!(only.fault, Fault::ZoneLoss { .. }))
             && plan.shape.replicas_per_region >= 3
             && oracle.nodes().region(*node).is_some_and(has_three_zones);
-        match oracle.call((*operation, *again)) {
-            Some(call) if is_judged && call.planned.consistency == Consistency::LocalQuorum => Err(format!(
-                "{node} could not reach a quorum for request {operation}, although only one zone was down"
-            )),
+        match oracle.request((*operation, *is_retry)) {
+            Some(request) if is_checkable && request.planned.consistency == Consistency::LocalQuorum => {
+                Err(format!(
+                    "{node} could not reach a quorum for request {operation}, although only one zone was down"
+                ))
+            }
             _ => Ok(()),
         }
     }

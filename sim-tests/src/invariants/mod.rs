@@ -9,7 +9,7 @@ mod i03_durability;
 mod i04_quorum;
 mod i05_revocation_terminal;
 mod i06_no_resurrection;
-mod i07_everywhere;
+mod i07_global_logout;
 mod i08_expiry;
 mod i09_deadlines;
 mod i10_causal_tokens;
@@ -44,7 +44,7 @@ use std::collections::BTreeMap;
 
 use crate::oracle::Oracle;
 use crate::plan::{FaultClass, Plan};
-use crate::record::{Counts, Happening, RedisCounts, Violation};
+use crate::record::{RedisCounts, RequestCounts, RunEvent, Violation};
 
 /// A property that must be true in every simulated run.
 pub(crate) trait Invariant: Send {
@@ -55,7 +55,7 @@ pub(crate) trait Invariant: Send {
     ///
     /// # Errors
     /// Returns a description of the violation.
-    fn check(&mut self, at_us: u64, happening: &Happening, oracle: &Oracle) -> Result<(), String>;
+    fn check(&mut self, at_us: u64, event: &RunEvent, oracle: &Oracle) -> Result<(), String>;
 
     /// Checks the complete run after it has ended.
     ///
@@ -68,57 +68,57 @@ pub(crate) trait Invariant: Send {
 }
 
 /// Feeds a run's events to the oracle, and checks them against all invariants.
-pub(crate) struct Judges {
+pub(crate) struct InvariantChecker {
     oracle: Oracle,
     invariants: Vec<Box<dyn Invariant>>,
 }
 
-impl Judges {
-    pub(crate) fn all(plan: &Plan) -> Self {
+impl InvariantChecker {
+    pub(crate) fn new(plan: &Plan) -> Self {
         let invariants: Vec<Box<dyn Invariant>> = vec![
             Box::new(i06_no_resurrection::NoResurrection),
-            Box::new(i07_everywhere::Everywhere),
-            Box::new(i05_revocation_terminal::RevocationTerminal::default()),
+            Box::new(i07_global_logout::GlobalLogout),
+            Box::new(i05_revocation_terminal::RevocationPermanence::default()),
             Box::new(i12_rotation::Rotation),
             Box::new(i13_receipts::Receipts::default()),
-            Box::new(i13_staleness::Staleness::default()),
+            Box::new(i13_staleness::RevocationLag::default()),
             Box::new(i08_expiry::Expiry),
             Box::new(i09_deadlines::Deadlines::default()),
             Box::new(i11_forged_tokens::ForgedTokens),
             Box::new(i10_causal_tokens::CausalTokens),
-            Box::new(i04_quorum::Quorum),
-            Box::new(i23_retries::Retries),
-            Box::new(i25_feed::Feed::default()),
-            Box::new(i26_denials::Denials),
-            Box::new(i27_sessions_max::SessionsMax),
+            Box::new(i04_quorum::QuorumReads),
+            Box::new(i23_retries::IdempotentRetries),
+            Box::new(i25_feed::ChangeFeed::default()),
+            Box::new(i26_denials::NoFalseDenials),
+            Box::new(i27_sessions_max::SessionLimit),
             Box::new(i03_durability::Durability),
             Box::new(i01_convergence::Convergence::default()),
-            Box::new(i14_membership::Membership::default()),
+            Box::new(i14_membership::MembershipAgreement::default()),
             Box::new(i15_fencing::Fencing),
-            Box::new(i16_removal::Removal::default()),
+            Box::new(i16_removal::RecordRetention::default()),
             Box::new(i17_liveness::Liveness::default()),
-            Box::new(i18_memory::Memory),
-            Box::new(i20_poison::Poison),
-            Box::new(i21_clocks::Clocks::default()),
-            Box::new(i22_disk::Disk::default()),
+            Box::new(i18_memory::BufferLimits),
+            Box::new(i20_poison::PoisonContainment),
+            Box::new(i21_clocks::TimestampsAndDots::default()),
+            Box::new(i22_disk::DiskFailure::default()),
             Box::new(i28_redis_deletes::RedisDeletes),
             Box::new(i29_redis_values::RedisValues),
             Box::new(i30_redis_atomicity::RedisAtomicity),
             Box::new(i31_redis_local_first::RedisLocalFirst),
-            Box::new(i32_current_reads::CurrentReads),
-            Box::new(i33_zones::Zones),
+            Box::new(i32_current_reads::RegionalRevocation),
+            Box::new(i33_zones::ZoneFailureQuorum),
         ];
         Self { oracle: Oracle::new(plan), invariants }
     }
 
     /// Records an event in the oracle, and returns the first violation that the event causes.
-    pub(crate) fn judge(&mut self, at_us: u64, happening: &Happening) -> Result<(), Violation> {
-        self.oracle.learn(at_us, happening);
-        if let Happening::Impossible { invariant, detail } = happening {
+    pub(crate) fn check_event(&mut self, at_us: u64, event: &RunEvent) -> Result<(), Violation> {
+        self.oracle.record_event(at_us, event);
+        if let RunEvent::ViolationDetected { invariant, detail } = event {
             return Err(Violation { invariant, at_us, detail: detail.clone() });
         }
         for invariant in &mut self.invariants {
-            invariant.check(at_us, happening, &self.oracle).map_err(|detail| Violation {
+            invariant.check(at_us, event, &self.oracle).map_err(|detail| Violation {
                 invariant: invariant.id(),
                 at_us,
                 detail,
@@ -138,15 +138,15 @@ impl Judges {
         Ok(())
     }
 
-    pub(crate) fn counts(&self) -> Counts {
-        self.oracle.counts()
+    pub(crate) fn request_counts(&self) -> RequestCounts {
+        self.oracle.request_counts()
     }
 
     pub(crate) fn redis_counts(&self) -> RedisCounts {
         self.oracle.redis_counts()
     }
 
-    pub(crate) fn faults(&self) -> BTreeMap<FaultClass, bool> {
-        self.oracle.faults()
+    pub(crate) fn fault_coverage(&self) -> BTreeMap<FaultClass, bool> {
+        self.oracle.fault_coverage()
     }
 }

@@ -4,39 +4,41 @@ use super::i28_redis_deletes::RedisDeletes;
 use super::i29_redis_values::RedisValues;
 use super::i30_redis_atomicity::RedisAtomicity;
 use super::i31_redis_local_first::RedisLocalFirst;
-use super::testing::Run;
+use super::testing::TestRun;
 use super::*;
 use crate::plan::redis::Command::{self, *};
-use crate::plan::redis::{Family, Key};
-use crate::plan::{Cut, Fault, NodeId};
+use crate::plan::redis::{Key, KeyKind};
+use crate::plan::{Fault, NodeId, PartitionMode};
 use crate::record::RedisReply::{self, Array, Integer, Nil};
-use crate::record::{LostDisk, NodeState, Phase, RedisRequest, Sample};
+use crate::record::{DiskLoss, NodeSample, NodeState, Phase, RedisRequest};
 
 /// Runs all four Redis invariants, and reports the ID of the first one that fails.
-struct All;
+struct AllRedisInvariants;
 
-impl Invariant for All {
+impl Invariant for AllRedisInvariants {
     fn id(&self) -> &'static str {
         "all"
     }
 
-    fn check(&mut self, _: u64, _: &Happening, _: &Oracle) -> Result<(), String> {
+    fn check(&mut self, _: u64, _: &RunEvent, _: &Oracle) -> Result<(), String> {
         Ok(())
     }
 
     fn finish(&mut self, oracle: &Oracle) -> Result<(), String> {
-        let all: [&mut dyn Invariant; 4] =
+        let invariants: [&mut dyn Invariant; 4] =
             [&mut RedisDeletes, &mut RedisValues, &mut RedisAtomicity, &mut RedisLocalFirst];
-        all.into_iter().try_for_each(|one| one.finish(oracle).map_err(|_| one.id().to_owned()))
+        invariants
+            .into_iter()
+            .try_for_each(|invariant| invariant.finish(oracle).map_err(|_| invariant.id().to_owned()))
     }
 }
 
-const REGION_CUT: usize = 0;
-const SPLIT: usize = 1;
+const ISOLATE_REGION: usize = 0;
+const SPLIT_REGION: usize = 1;
 
 /// Builds a history of requests on one key, in a cluster of three regions with three nodes each.
-struct Script {
-    run: Run<All>,
+struct HistoryBuilder {
+    run: TestRun<AllRedisInvariants>,
     key: Key,
     next_id: usize,
     region: usize,
@@ -44,14 +46,20 @@ struct Script {
     connection: Option<usize>,
 }
 
-impl Script {
-    fn new(family: Family) -> Self {
+impl HistoryBuilder {
+    fn new(kind: KeyKind) -> Self {
         let faults = [
-            Fault::RegionCut { region: 0, cut: Cut::Drop },
-            Fault::Partition { left: vec![NodeId(0)], cut: Cut::Drop },
+            Fault::RegionCut { region: 0, cut: PartitionMode::Drop },
+            Fault::Partition { left: vec![NodeId(0)], cut: PartitionMode::Drop },
         ];
-        let key = Key { family, home: Some(0), number: 0 };
-        Self { run: Run::new(All).faults(&faults), key, next_id: 0, region: 0, connection: None }
+        let key = Key { kind, home_region: Some(0), number: 0 };
+        Self {
+            run: TestRun::new(AllRedisInvariants).with_faults(&faults),
+            key,
+            next_id: 0,
+            region: 0,
+            connection: None,
+        }
     }
 
     fn send(&mut self, command: Command) -> usize {
@@ -66,253 +74,366 @@ impl Script {
             key: self.key,
             command,
         };
-        self.run.tell(Happening::RedisSent(request)).unwrap();
+        self.run.record(RunEvent::RedisRequestSent(request)).unwrap();
         id
     }
 
-    fn answer(&mut self, id: usize, reply: RedisReply) -> &mut Self {
-        self.run.tell(Happening::RedisAnswered { id, reply }).unwrap();
+    fn complete(&mut self, id: usize, reply: RedisReply) -> &mut Self {
+        self.run.record(RunEvent::RedisRequestCompleted { id, reply }).unwrap();
         self
     }
 
-    fn ask(&mut self, command: Command, reply: RedisReply) -> &mut Self {
+    fn execute(&mut self, command: Command, reply: RedisReply) -> &mut Self {
         let id = self.send(command);
-        self.answer(id, reply)
+        self.complete(id, reply)
     }
 
     fn set(&mut self) -> &mut Self {
-        self.ask(Set(None), text("OK"))
+        self.execute(Set(None), text_reply("OK"))
     }
 
-    fn overlap(&mut self, command: Command, first: RedisReply, second: RedisReply) -> &mut Self {
+    fn execute_concurrently(&mut self, command: Command, first: RedisReply, second: RedisReply) -> &mut Self {
         let ids = [self.send(command), self.send(command)];
-        self.answer(ids[0], first).answer(ids[1], second)
+        self.complete(ids[0], first).complete(ids[1], second)
     }
 
-    fn at(&mut self, region: usize) -> &mut Self {
+    fn in_region(&mut self, region: usize) -> &mut Self {
         // Selecting a region before the first request makes the key one that all regions may write.
-        self.key.home = self.key.home.filter(|_| self.next_id > 0);
+        self.key.home_region = self.key.home_region.filter(|_| self.next_id > 0);
         self.region = region;
         self
     }
 
-    fn on(&mut self, connection: Option<usize>) -> &mut Self {
+    fn on_connection(&mut self, connection: Option<usize>) -> &mut Self {
         self.connection = connection;
         self
     }
 
-    fn then(&mut self, event: impl FnOnce(&mut Run<All>) -> &mut Run<All>) -> &mut Self {
+    fn apply(
+        &mut self,
+        event: impl FnOnce(&mut TestRun<AllRedisInvariants>) -> &mut TestRun<AllRedisInvariants>,
+    ) -> &mut Self {
         event(&mut self.run);
         self
     }
 
-    fn finally(&mut self, reply: RedisReply) -> &mut Self {
-        self.then(|run| run.phase(Phase::Comparison)).ask(Read, reply)
+    fn final_read(&mut self, reply: RedisReply) -> &mut Self {
+        self.apply(|run| run.enter_phase(Phase::Comparison)).execute(Read, reply)
     }
 
     #[track_caller]
-    fn passes(&mut self) {
+    fn assert_passes(&mut self) {
         assert_eq!(self.run.finish(), Ok(()));
     }
 
     #[track_caller]
-    fn breaks(&mut self, invariant: &str) {
+    fn assert_violates(&mut self, invariant: &str) {
         assert_eq!(self.run.finish(), Err(invariant.to_owned()));
     }
 }
 
-fn text(text: &str) -> RedisReply {
+fn text_reply(text: &str) -> RedisReply {
     RedisReply::Text(text.to_owned())
 }
 
-fn texts(items: &[&str]) -> RedisReply {
-    Array(items.iter().map(|item| text(item)).collect())
+fn text_array_reply(items: &[&str]) -> RedisReply {
+    Array(items.iter().map(|item| text_reply(item)).collect())
 }
 
-fn failed() -> RedisReply {
+fn error_reply() -> RedisReply {
     RedisReply::Failed("TRYAGAIN".to_owned())
 }
 
-fn string() -> Script {
-    Script::new(Family::Text)
+fn string_key_history() -> HistoryBuilder {
+    HistoryBuilder::new(KeyKind::Text)
 }
 
-fn kill(run: &mut Run<All>) -> &mut Run<All> {
-    run.crash(NodeId(0), LostDisk::Unsynced)
+fn crash_first_node(run: &mut TestRun<AllRedisInvariants>) -> &mut TestRun<AllRedisInvariants> {
+    run.crash_and_restart(NodeId(0), DiskLoss::Unsynced)
 }
 
-fn kill_all(run: &mut Run<All>) -> &mut Run<All> {
-    kill(run).crash(NodeId(1), LostDisk::Unsynced).crash(NodeId(2), LostDisk::Unsynced)
-}
-
-#[test]
-fn a_value_must_have_been_written() {
-    string().set().ask(Read, text("0")).passes();
-    string().set().ask(Read, text("7")).breaks("I29");
-    string().set().ask(Read, Integer(0)).breaks("I29");
-    string().set().ask(SetIfAbsent(None), Nil).ask(Read, text("1")).breaks("I29");
+fn crash_first_region(run: &mut TestRun<AllRedisInvariants>) -> &mut TestRun<AllRedisInvariants> {
+    crash_first_node(run)
+        .crash_and_restart(NodeId(1), DiskLoss::Unsynced)
+        .crash_and_restart(NodeId(2), DiskLoss::Unsynced)
 }
 
 #[test]
-fn a_region_reads_its_writes_across_a_kill_but_not_across_a_split() {
-    string().set().set().then(kill).ask(Read, text("0")).breaks("I29");
-    string().set().then(|run| run.state(NodeId(0), NodeState::Paused)).ask(Read, Nil).breaks("I29");
-    string().set().then(|run| run.begin(REGION_CUT)).set().ask(Read, text("0")).breaks("I29");
-    string().set().then(|run| run.begin(SPLIT)).set().ask(Read, text("0")).passes();
-    string().set().set().at(1).ask(Read, text("0")).passes();
+fn rejects_value_that_no_request_wrote() {
+    string_key_history().set().execute(Read, text_reply("0")).assert_passes();
+    string_key_history().set().execute(Read, text_reply("7")).assert_violates("I29");
+    string_key_history().set().execute(Read, Integer(0)).assert_violates("I29");
+    string_key_history()
+        .set()
+        .execute(SetIfAbsent(None), Nil)
+        .execute(Read, text_reply("1"))
+        .assert_violates("I29");
 }
 
 #[test]
-fn a_failed_write_may_appear_at_any_later_time_or_never() {
-    string().then(kill).ask(Set(None), failed()).set().ask(Read, text("1")).ask(Read, text("0")).passes();
-    string().then(kill).set().ask(Delete, failed()).set().ask(Read, Nil).passes();
+fn read_your_writes_must_survive_crash_but_not_partition_within_region() {
+    string_key_history()
+        .set()
+        .set()
+        .apply(crash_first_node)
+        .execute(Read, text_reply("0"))
+        .assert_violates("I29");
+    string_key_history()
+        .set()
+        .apply(|run| run.set_node_state(NodeId(0), NodeState::Paused))
+        .execute(Read, Nil)
+        .assert_violates("I29");
+    string_key_history()
+        .set()
+        .apply(|run| run.start_fault(ISOLATE_REGION))
+        .set()
+        .execute(Read, text_reply("0"))
+        .assert_violates("I29");
+    string_key_history()
+        .set()
+        .apply(|run| run.start_fault(SPLIT_REGION))
+        .set()
+        .execute(Read, text_reply("0"))
+        .assert_passes();
+    string_key_history().set().set().in_region(1).execute(Read, text_reply("0")).assert_passes();
 }
 
 #[test]
-fn only_a_write_that_was_not_synced_is_lost_with_all_replicas() {
-    string().set().then(kill_all).finally(Nil).passes();
-    string().set().then(|run| kill_all(run.after(2_000))).finally(Nil).breaks("I29");
-    string().set().then(kill).at(1).finally(Nil).breaks("I29");
+fn failed_write_may_take_effect_later_or_never() {
+    string_key_history()
+        .apply(crash_first_node)
+        .execute(Set(None), error_reply())
+        .set()
+        .execute(Read, text_reply("1"))
+        .execute(Read, text_reply("0"))
+        .assert_passes();
+    string_key_history()
+        .apply(crash_first_node)
+        .set()
+        .execute(Delete, error_reply())
+        .set()
+        .execute(Read, Nil)
+        .assert_passes();
 }
 
 #[test]
-fn a_key_expires_neither_early_nor_late() {
-    let after = |ms, reply| {
-        let mut script = string();
-        script.ask(Set(Some(2_000)), text("OK")).then(|run| run.after(ms)).ask(Read, reply);
+fn write_may_be_lost_only_if_all_replicas_crash_before_sync() {
+    string_key_history().set().apply(crash_first_region).final_read(Nil).assert_passes();
+    string_key_history()
+        .set()
+        .apply(|run| crash_first_region(run.advance_ms(2_000)))
+        .final_read(Nil)
+        .assert_violates("I29");
+    string_key_history().set().apply(crash_first_node).in_region(1).final_read(Nil).assert_violates("I29");
+}
+
+#[test]
+fn key_must_expire_neither_early_nor_late() {
+    let read_after = |ms, reply| {
+        let mut script = string_key_history();
+        script
+            .execute(Set(Some(2_000)), text_reply("OK"))
+            .apply(|run| run.advance_ms(ms))
+            .execute(Read, reply);
         script
     };
-    after(1_000, Nil).breaks("I29");
-    after(2_000, Nil).passes();
-    after(2_000, text("0")).passes();
-    after(3_000, text("0")).breaks("I29");
+    read_after(1_000, Nil).assert_violates("I29");
+    read_after(2_000, Nil).assert_passes();
+    read_after(2_000, text_reply("0")).assert_passes();
+    read_after(3_000, text_reply("0")).assert_violates("I29");
 }
 
 #[test]
 fn regions_agree_on_the_last_writer() {
-    string().at(0).set().at(1).set().finally(text("0")).passes();
-    string().at(0).set().at(1).set().finally(text("0")).at(2).finally(text("1")).breaks("I29");
-    string().at(0).set().then(|run| run.after(1_000)).at(1).set().finally(text("0")).breaks("I29");
+    string_key_history().in_region(0).set().in_region(1).set().final_read(text_reply("0")).assert_passes();
+    string_key_history()
+        .in_region(0)
+        .set()
+        .in_region(1)
+        .set()
+        .final_read(text_reply("0"))
+        .in_region(2)
+        .final_read(text_reply("1"))
+        .assert_violates("I29");
+    string_key_history()
+        .in_region(0)
+        .set()
+        .apply(|run| run.advance_ms(1_000))
+        .in_region(1)
+        .set()
+        .final_read(text_reply("0"))
+        .assert_violates("I29");
 }
 
 #[test]
-fn a_write_that_timed_out_may_land_between_two_final_reads() {
-    string().then(kill).set().ask(Delete, failed()).finally(text("0")).finally(Nil).passes();
+fn timed_out_write_may_apply_between_final_reads() {
+    string_key_history()
+        .apply(crash_first_node)
+        .set()
+        .execute(Delete, error_reply())
+        .final_read(text_reply("0"))
+        .final_read(Nil)
+        .assert_passes();
 }
 
 #[test]
 fn hashes_merge_per_field() {
     let merged = |fields: &[&str]| {
-        let mut script = Script::new(Family::Hash);
-        script.at(0).ask(Put(0), Integer(1)).at(1).ask(Put(2), Integer(1)).finally(texts(fields));
+        let mut script = HistoryBuilder::new(KeyKind::Hash);
+        script
+            .in_region(0)
+            .execute(PutSlot(0), Integer(1))
+            .in_region(1)
+            .execute(PutSlot(2), Integer(1))
+            .final_read(text_array_reply(fields));
         script
     };
-    merged(&["2", "1", "0", "0"]).passes();
-    merged(&["2", "1"]).breaks("I29");
+    merged(&["2", "1", "0", "0"]).assert_passes();
+    merged(&["2", "1"]).assert_violates("I29");
 }
 
 #[test]
-fn a_delete_beats_a_write_that_had_not_seen_it() {
-    let cut = || {
-        let mut script = string();
-        script.at(0).set().then(|run| run.begin(REGION_CUT)).ask(Delete, Integer(1)).at(1);
+fn delete_wins_over_concurrent_write() {
+    let partitioned = || {
+        let mut script = string_key_history();
+        script
+            .in_region(0)
+            .set()
+            .apply(|run| run.start_fault(ISOLATE_REGION))
+            .execute(Delete, Integer(1))
+            .in_region(1);
         script
     };
-    cut().set().finally(Nil).passes();
-    cut().set().finally(text("2")).breaks("I28");
-    cut().then(|run| run.end(REGION_CUT)).set().finally(text("2")).passes();
-    cut().ask(Delete, Integer(1)).set().finally(text("3")).passes();
+    partitioned().set().final_read(Nil).assert_passes();
+    partitioned().set().final_read(text_reply("2")).assert_violates("I28");
+    partitioned()
+        .apply(|run| run.end_fault(ISOLATE_REGION))
+        .set()
+        .final_read(text_reply("2"))
+        .assert_passes();
+    partitioned().execute(Delete, Integer(1)).set().final_read(text_reply("3")).assert_passes();
 }
 
 #[test]
 fn only_the_logout_rules_discard_writes() {
-    let reused = |family, reply| {
-        let mut script = Script::new(family);
-        script.set().ask(Delete, Integer(1)).set().ask(Read, reply);
+    let reused = |kind, reply| {
+        let mut script = HistoryBuilder::new(kind);
+        script.set().execute(Delete, Integer(1)).set().execute(Read, reply);
         script
     };
-    reused(Family::ExpressSession, Nil).passes();
-    reused(Family::ExpressSession, text("2")).breaks("I28");
-    reused(Family::PhpSession, Nil).breaks("I29");
-    reused(Family::Text, Nil).breaks("I29");
+    reused(KeyKind::ExpressSession, Nil).assert_passes();
+    reused(KeyKind::ExpressSession, text_reply("2")).assert_violates("I28");
+    reused(KeyKind::PhpSession, Nil).assert_violates("I29");
+    reused(KeyKind::Text, Nil).assert_violates("I29");
 }
 
 #[test]
-fn a_save_is_stale_if_its_connection_read_the_deleted_session() {
+fn write_is_stale_if_its_connection_read_session_before_delete() {
     let saved = |reply| {
-        let mut script = Script::new(Family::PhpSession);
-        script.set().on(Some(1)).ask(Read, text("0")).on(None).ask(Delete, Integer(1));
-        script.on(Some(1)).set().on(None).ask(Read, reply);
+        let mut script = HistoryBuilder::new(KeyKind::PhpSession);
+        script
+            .set()
+            .on_connection(Some(1))
+            .execute(Read, text_reply("0"))
+            .on_connection(None)
+            .execute(Delete, Integer(1));
+        script.on_connection(Some(1)).set().on_connection(None).execute(Read, reply);
         script
     };
-    saved(Nil).passes();
-    saved(text("3")).breaks("I28");
+    saved(Nil).assert_passes();
+    saved(text_reply("3")).assert_violates("I28");
 }
 
 #[test]
-fn a_token_or_a_lock_goes_to_one_client() {
-    string().set().overlap(Take, text("0"), Nil).passes();
-    string().set().overlap(Take, text("0"), text("0")).breaks("I30");
+fn only_one_client_may_win_getdel_or_lock() {
+    string_key_history().set().execute_concurrently(GetDel, text_reply("0"), Nil).assert_passes();
+    string_key_history()
+        .set()
+        .execute_concurrently(GetDel, text_reply("0"), text_reply("0"))
+        .assert_violates("I30");
     let acquire = SetIfAbsent(Some(2_500));
-    Script::new(Family::Lock).overlap(acquire, text("OK"), Nil).ask(Release(0), Integer(1)).passes();
-    Script::new(Family::Lock).overlap(acquire, text("OK"), text("OK")).breaks("I30");
-    Script::new(Family::Lock).then(|run| run.begin(SPLIT)).overlap(acquire, text("OK"), text("OK")).passes();
+    HistoryBuilder::new(KeyKind::Lock)
+        .execute_concurrently(acquire, text_reply("OK"), Nil)
+        .execute(ReleaseLock(0), Integer(1))
+        .assert_passes();
+    HistoryBuilder::new(KeyKind::Lock)
+        .execute_concurrently(acquire, text_reply("OK"), text_reply("OK"))
+        .assert_violates("I30");
+    HistoryBuilder::new(KeyKind::Lock)
+        .apply(|run| run.start_fault(SPLIT_REGION))
+        .execute_concurrently(acquire, text_reply("OK"), text_reply("OK"))
+        .assert_passes();
 }
 
 #[test]
-fn a_counter_is_exact() {
-    let counter = || Script::new(Family::Counter);
-    counter().overlap(Increment, Integer(2), Integer(1)).finally(text("2")).passes();
-    counter().overlap(Increment, Integer(1), Integer(1)).breaks("I30");
-    counter().ask(Increment, Integer(2)).breaks("I30");
-    counter().ask(Increment, Integer(1)).then(kill).ask(Read, Nil).breaks("I30");
-    counter().then(kill).ask(Increment, failed()).ask(Increment, Integer(2)).passes();
+fn counter_must_be_exact() {
+    let counter = || HistoryBuilder::new(KeyKind::Counter);
+    counter()
+        .execute_concurrently(Increment, Integer(2), Integer(1))
+        .final_read(text_reply("2"))
+        .assert_passes();
+    counter().execute_concurrently(Increment, Integer(1), Integer(1)).assert_violates("I30");
+    counter().execute(Increment, Integer(2)).assert_violates("I30");
+    counter()
+        .execute(Increment, Integer(1))
+        .apply(crash_first_node)
+        .execute(Read, Nil)
+        .assert_violates("I30");
+    counter()
+        .apply(crash_first_node)
+        .execute(Increment, error_reply())
+        .execute(Increment, Integer(2))
+        .assert_passes();
 }
 
 #[test]
-fn a_transfer_is_whole_unless_it_failed() {
-    let pair = || Script::new(Family::Pair);
-    let half = || Array(vec![text("0"), Nil]);
+fn transfer_must_be_atomic_unless_it_failed() {
+    let pair = || HistoryBuilder::new(KeyKind::Pair);
+    let half = || Array(vec![text_reply("0"), Nil]);
     let empty = || Array(vec![Nil, Nil]);
     let mut torn = pair();
     let transfer = torn.send(TransferInScript);
-    torn.ask(Read, half()).answer(transfer, empty()).breaks("I30");
-    pair().then(kill).ask(TransferInScript, failed()).ask(Read, half()).passes();
-    pair().ask(Watch, empty()).ask(TransferInMulti, empty()).ask(Commit(0), Nil).passes();
+    torn.execute(Read, half()).complete(transfer, empty()).assert_violates("I30");
     pair()
-        .ask(Watch, empty())
-        .ask(TransferInMulti, empty())
-        .ask(Commit(0), texts(&["OK", "OK"]))
-        .breaks("I29");
+        .apply(crash_first_node)
+        .execute(TransferInScript, error_reply())
+        .execute(Read, half())
+        .assert_passes();
+    pair().execute(Watch, empty()).execute(TransferInMulti, empty()).execute(Commit(0), Nil).assert_passes();
+    pair()
+        .execute(Watch, empty())
+        .execute(TransferInMulti, empty())
+        .execute(Commit(0), text_array_reply(&["OK", "OK"]))
+        .assert_violates("I29");
 }
 
 #[test]
 fn only_reads_of_unknown_keys_may_depend_on_other_regions() {
-    let cut = || {
-        let mut script = string();
-        script.then(|run| run.begin(REGION_CUT));
+    let isolated = || {
+        let mut script = string_key_history();
+        script.apply(|run| run.start_fault(ISOLATE_REGION));
         script
     };
-    cut().ask(Read, failed()).passes();
-    cut().ask(Take, failed()).passes();
-    cut().set().ask(Read, failed()).breaks("I31");
-    cut().ask(Delete, failed()).breaks("I31");
-    let mut slow = cut();
+    isolated().execute(Read, error_reply()).assert_passes();
+    isolated().execute(GetDel, error_reply()).assert_passes();
+    isolated().set().execute(Read, error_reply()).assert_violates("I31");
+    isolated().execute(Delete, error_reply()).assert_violates("I31");
+    let mut slow = isolated();
     let write = slow.send(Set(None));
-    slow.then(|run| run.after(300)).answer(write, text("OK")).breaks("I31");
+    slow.apply(|run| run.advance_ms(300)).complete(write, text_reply("OK")).assert_violates("I31");
 }
 
 #[test]
-fn a_region_may_depend_on_others_only_until_its_first_layout_serves() {
-    let sampled = |script: &mut Script, is_rebalancing| {
-        let sample = Sample { is_rebalancing, ..Sample::default() };
-        script.run.tell(Happening::Sampled { node: NodeId(0), sample }).unwrap();
+fn region_may_depend_on_others_only_during_bootstrap() {
+    let record_sample = |script: &mut HistoryBuilder, is_rebalancing| {
+        let sample = NodeSample { is_rebalancing, ..NodeSample::default() };
+        script.run.record(RunEvent::NodeSampled { node: NodeId(0), sample }).unwrap();
     };
-    let mut bootstrapping = string();
-    sampled(bootstrapping.then(|run| run.phase(Phase::Chaos)), true);
-    bootstrapping.then(|run| run.after(4_000)).ask(Delete, failed()).passes();
-    let mut settled = string();
-    sampled(settled.then(|run| run.phase(Phase::Chaos)), false);
-    sampled(&mut settled, true);
-    settled.then(|run| run.after(4_000)).ask(Delete, failed()).breaks("I31");
+    let mut bootstrapping = string_key_history();
+    record_sample(bootstrapping.apply(|run| run.enter_phase(Phase::Chaos)), true);
+    bootstrapping.apply(|run| run.advance_ms(4_000)).execute(Delete, error_reply()).assert_passes();
+    let mut bootstrapped = string_key_history();
+    record_sample(bootstrapped.apply(|run| run.enter_phase(Phase::Chaos)), false);
+    record_sample(&mut bootstrapped, true);
+    bootstrapped.apply(|run| run.advance_ms(4_000)).execute(Delete, error_reply()).assert_violates("I31");
 }

@@ -3,30 +3,31 @@
 use super::Invariant;
 use crate::oracle::Oracle;
 use crate::plan::{
-    Action, BORN, Consistency, Durability, Fault, FaultClass, Level, NodeId, Plan, PlannedFault,
-    PlannedOperation, SessionId, Shows, Token, draw, value_of,
+    Action, Consistency, Durability, Fault, FaultClass, INITIAL_ATTRIBUTE, IdChoice, Level, NodeId, Plan,
+    PlannedFault, PlannedOperation, SessionId, TokenChoice, generate_plan, value_written_by,
 };
 use crate::record::{
-    Answer, Content, EPOCH_MS, Happening, IdName, LostDisk, NodeState, Phase, Refusal, Shown,
+    DiskLoss, IdVersion, NodeState, ObservedContent, ObservedState, Phase, Rejection, RequestResult,
+    RunEvent, START_UNIX_MS,
 };
 
 pub(super) const SESSION: SessionId = SessionId(0);
-pub(super) const N: [NodeId; 4] = [NodeId(0), NodeId(1), NodeId(2), NodeId(3)];
+pub(super) const NODES: [NodeId; 4] = [NodeId(0), NodeId(1), NodeId(2), NodeId(3)];
 
 /// A handwritten run that checks one invariant. The cluster has three regions of three nodes, and nodes 0 to
 /// 2 form the first region.
-pub(super) struct Run<I> {
+pub(super) struct TestRun<I> {
     plan: Plan,
     /// Created when the first event is recorded, so that tests can modify the plan until then.
     oracle: Option<Oracle>,
     invariant: I,
     now_ms: u64,
     /// The session ID that subsequent requests present.
-    shows: IdName,
+    presented_id: IdVersion,
 }
 
 /// Returns a buffered `LocalOne` operation by client 0 on `SESSION`.
-pub(super) fn call(action: Action) -> PlannedOperation {
+pub(super) fn default_op(action: Action) -> PlannedOperation {
     PlannedOperation {
         at_ms: 0,
         client: 0,
@@ -34,39 +35,39 @@ pub(super) fn call(action: Action) -> PlannedOperation {
         action,
         consistency: Consistency::LocalOne,
         durability: Durability::Buffered,
-        token: Token::None,
-        shows: Shows::Newest,
+        token: TokenChoice::None,
+        shows: IdChoice::Newest,
         repeated: false,
         timeout_ms: 1_000,
     }
 }
 
-pub(super) fn synced(action: Action) -> PlannedOperation {
-    PlannedOperation { durability: Durability::Synced, ..call(action) }
+pub(super) fn synced_op(action: Action) -> PlannedOperation {
+    PlannedOperation { durability: Durability::Synced, ..default_op(action) }
 }
 
 /// Returns the content of a session that operation 0 created at the start of the run.
-pub(super) fn content() -> Content {
-    let deadline_ms = EPOCH_MS + 3_600_000;
-    let attributes = [(BORN.to_owned(), value_of(0))].into();
-    Content {
+pub(super) fn initial_content() -> ObservedContent {
+    let deadline_ms = START_UNIX_MS + 3_600_000;
+    let attributes = [(INITIAL_ATTRIBUTE.to_owned(), value_written_by(0))].into();
+    ObservedContent {
         absolute_deadline_ms: deadline_ms,
         expires_at_ms: deadline_ms,
         attributes,
-        ..Content::default()
+        ..ObservedContent::default()
     }
 }
 
 /// Returns a live session state, with `change` applied to the initial content.
-pub(super) fn live(change: impl FnOnce(&mut Content)) -> Shown {
-    let mut content = content();
+pub(super) fn live_with(change: impl FnOnce(&mut ObservedContent)) -> ObservedState {
+    let mut content = initial_content();
     change(&mut content);
-    Shown::Live(content)
+    ObservedState::Live(content)
 }
 
-impl<I: Invariant> Run<I> {
+impl<I: Invariant> TestRun<I> {
     pub(super) fn new(invariant: I) -> Self {
-        let mut plan = draw(0, Level::Core);
+        let mut plan = generate_plan(0, Level::Core);
         let mut region = plan.shape.regions[0].clone();
         region.nodes = 3;
         plan.shape.regions = vec![region; 3];
@@ -78,44 +79,44 @@ impl<I: Invariant> Run<I> {
         plan.shape.buffer_bytes_max = 1 << 20;
         (plan.shape.sync_us.us_min, plan.shape.sync_us.us_max) = (100, 1_000);
         (plan.operations, plan.faults) = (Vec::new(), Vec::new());
-        Self { plan, oracle: None, invariant, now_ms: 0, shows: IdName::First }
+        Self { plan, oracle: None, invariant, now_ms: 0, presented_id: IdVersion::Original }
     }
 
     /// Sets the plan's operations. Other methods refer to an operation by its index in this list.
-    pub(super) fn plans(mut self, operations: &[PlannedOperation]) -> Self {
+    pub(super) fn with_operations(mut self, operations: &[PlannedOperation]) -> Self {
         self.plan.operations = operations.to_vec();
         self
     }
 
-    pub(super) fn shaped(mut self, change: impl FnOnce(&mut Plan)) -> Self {
+    pub(super) fn modify_plan(mut self, change: impl FnOnce(&mut Plan)) -> Self {
         assert!(self.oracle.is_none(), "the run has begun");
         change(&mut self.plan);
         self
     }
 
-    pub(super) fn faults(mut self, faults: &[Fault]) -> Self {
+    pub(super) fn with_faults(mut self, faults: &[Fault]) -> Self {
         assert!(self.oracle.is_none(), "the run has begun");
         let planned = |fault: &Fault| PlannedFault { at_ms: 0, lasts_ms: 1_000, fault: fault.clone() };
         self.plan.faults = faults.iter().map(planned).collect();
         self
     }
 
-    pub(super) fn by(&mut self, id: IdName) -> &mut Self {
-        self.shows = id;
+    pub(super) fn present_id(&mut self, id: IdVersion) -> &mut Self {
+        self.presented_id = id;
         self
     }
 
-    pub(super) fn after(&mut self, ms: u64) -> &mut Self {
+    pub(super) fn advance_ms(&mut self, ms: u64) -> &mut Self {
         self.now_ms += ms;
         self
     }
 
     /// Advances time by one millisecond, records an event, and checks it against the invariant.
-    pub(super) fn tell(&mut self, happening: Happening) -> Result<(), String> {
+    pub(super) fn record(&mut self, event: RunEvent) -> Result<(), String> {
         let oracle = self.oracle.get_or_insert_with(|| Oracle::new(&self.plan));
         self.now_ms += 1;
-        oracle.learn(self.now_ms * 1_000, &happening);
-        self.invariant.check(self.now_ms * 1_000, &happening, oracle)
+        oracle.record_event(self.now_ms * 1_000, &event);
+        self.invariant.check(self.now_ms * 1_000, &event, oracle)
     }
 
     pub(super) fn finish(&mut self) -> Result<(), String> {
@@ -123,84 +124,95 @@ impl<I: Invariant> Run<I> {
         self.invariant.finish(oracle)
     }
 
-    pub(super) fn invoke(&mut self, operation: usize) -> &mut Self {
-        self.tell(Happening::Invoked { operation, again: false, shows: self.shows }).unwrap();
+    pub(super) fn send(&mut self, operation: usize) -> &mut Self {
+        self.record(RunEvent::RequestSent { operation, is_retry: false, presented_id: self.presented_id })
+            .unwrap();
         self
     }
 
-    pub(super) fn answer(&mut self, operation: usize, answer: Answer) -> Result<(), String> {
-        self.tell(Happening::Answered { operation, again: false, answer })
+    pub(super) fn complete(&mut self, operation: usize, result: RequestResult) -> Result<(), String> {
+        self.record(RunEvent::RequestCompleted { operation, is_retry: false, result })
     }
 
     /// Sends an operation's request, and immediately completes it with `result`.
-    pub(super) fn done(&mut self, operation: usize, answer: Answer) -> Result<(), String> {
-        self.invoke(operation).answer(operation, answer)
+    pub(super) fn execute(&mut self, operation: usize, result: RequestResult) -> Result<(), String> {
+        self.send(operation).complete(operation, result)
     }
 
-    pub(super) fn again(&mut self, operation: usize, answer: Answer) -> Result<(), String> {
-        self.tell(Happening::Invoked { operation, again: true, shows: self.shows })?;
-        self.tell(Happening::Answered { operation, again: true, answer })
+    pub(super) fn retry(&mut self, operation: usize, result: RequestResult) -> Result<(), String> {
+        self.record(RunEvent::RequestSent { operation, is_retry: true, presented_id: self.presented_id })?;
+        self.record(RunEvent::RequestCompleted { operation, is_retry: true, result })
     }
 
     /// Sends a write, which `node` immediately acknowledges.
-    pub(super) fn made(&mut self, operation: usize, node: NodeId) -> &mut Self {
-        self.done(operation, Answer::Acknowledged { node }).unwrap();
+    pub(super) fn ack_write(&mut self, operation: usize, node: NodeId) -> &mut Self {
+        self.execute(operation, RequestResult::Acknowledged { node }).unwrap();
         self
     }
 
-    pub(super) fn unknown(&mut self, operation: usize) -> &mut Self {
-        self.done(operation, Answer::Unknown).unwrap();
+    pub(super) fn time_out(&mut self, operation: usize) -> &mut Self {
+        self.execute(operation, RequestResult::Unknown).unwrap();
         self
     }
 
-    pub(super) fn read(&mut self, operation: usize, node: NodeId, shown: Shown) -> Result<(), String> {
-        self.done(operation, Answer::Read { node, shown })
+    pub(super) fn read(
+        &mut self,
+        operation: usize,
+        node: NodeId,
+        observed: ObservedState,
+    ) -> Result<(), String> {
+        self.execute(operation, RequestResult::Read { node, observed })
     }
 
-    pub(super) fn refused(&mut self, operation: usize, refusal: Refusal) -> Result<(), String> {
-        self.done(operation, Answer::Refused(refusal))
+    pub(super) fn reject(&mut self, operation: usize, rejection: Rejection) -> Result<(), String> {
+        self.execute(operation, RequestResult::Rejected(rejection))
     }
 
-    pub(super) fn state(&mut self, node: NodeId, state: NodeState) -> &mut Self {
-        self.tell(Happening::Node { node, state }).unwrap();
+    pub(super) fn set_node_state(&mut self, node: NodeId, state: NodeState) -> &mut Self {
+        self.record(RunEvent::NodeStateChanged { node, state }).unwrap();
         self
     }
 
     /// Crashes a node with the given loss of disk contents, and then restarts it.
-    pub(super) fn crash(&mut self, node: NodeId, lost: LostDisk) -> &mut Self {
-        self.state(node, NodeState::Down);
-        self.tell(Happening::DiskLost { node, lost }).unwrap();
-        self.state(node, NodeState::Up)
+    pub(super) fn crash_and_restart(&mut self, node: NodeId, loss: DiskLoss) -> &mut Self {
+        self.set_node_state(node, NodeState::Down);
+        self.record(RunEvent::DiskDataLost { node, loss }).unwrap();
+        self.set_node_state(node, NodeState::Up)
     }
 
-    pub(super) fn begin(&mut self, fault: usize) -> &mut Self {
-        let class = self.class(fault);
-        self.tell(Happening::FaultBegan { fault, class }).unwrap();
+    pub(super) fn start_fault(&mut self, fault: usize) -> &mut Self {
+        let class = self.fault_class(fault);
+        self.record(RunEvent::FaultStarted { fault, class }).unwrap();
         self
     }
 
-    pub(super) fn end(&mut self, fault: usize) -> &mut Self {
-        let class = self.class(fault);
-        self.tell(Happening::FaultEnded { fault, class }).unwrap();
+    pub(super) fn end_fault(&mut self, fault: usize) -> &mut Self {
+        let class = self.fault_class(fault);
+        self.record(RunEvent::FaultEnded { fault, class }).unwrap();
         self
     }
 
-    pub(super) fn observe(&mut self, fault: usize) -> &mut Self {
-        let class = self.class(fault);
-        self.tell(Happening::FaultObserved { fault, class }).unwrap();
+    pub(super) fn observe_fault(&mut self, fault: usize) -> &mut Self {
+        let class = self.fault_class(fault);
+        self.record(RunEvent::FaultObserved { fault, class }).unwrap();
         self
     }
 
-    fn class(&self, fault: usize) -> FaultClass {
+    fn fault_class(&self, fault: usize) -> FaultClass {
         self.plan.faults[fault].fault.class()
     }
 
-    pub(super) fn phase(&mut self, phase: Phase) -> &mut Self {
-        self.tell(Happening::Phase(phase)).unwrap();
+    pub(super) fn enter_phase(&mut self, phase: Phase) -> &mut Self {
+        self.record(RunEvent::PhaseStarted(phase)).unwrap();
         self
     }
 
-    pub(super) fn probe(&mut self, node: NodeId, shown: Shown, state_hash: u128) -> Result<(), String> {
-        self.tell(Happening::Probed { node, session: SESSION, shown, state_hash })
+    pub(super) fn probe(
+        &mut self,
+        node: NodeId,
+        observed: ObservedState,
+        state_hash: u128,
+    ) -> Result<(), String> {
+        self.record(RunEvent::SessionProbed { node, session: SESSION, observed, state_hash })
     }
 }

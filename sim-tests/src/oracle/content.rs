@@ -2,17 +2,17 @@
 
 use std::collections::BTreeSet;
 
-use super::{Call, CallId, Oracle};
-use crate::plan::{Action, BORN, NodeId, SessionId, value_of};
-use crate::record::{Content, IdName, Shown};
+use super::{Oracle, RequestId, TrackedRequest};
+use crate::plan::{Action, INITIAL_ATTRIBUTE, NodeId, SessionId, value_written_by};
+use crate::record::{IdVersion, ObservedContent, ObservedState};
 
 /// A session state that a read or probe observed, with the circumstances of the observation.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Look<'a> {
+pub(crate) struct SessionObservation<'a> {
     pub(crate) session: SessionId,
-    pub(crate) shown: &'a Shown,
+    pub(crate) observed: &'a ObservedState,
     /// The session ID that the read presented. A probe needs no ID, and uses the original one here.
-    pub(crate) by: IdName,
+    pub(crate) presented_id: IdVersion,
     /// The node that reported the state, if it is known.
     pub(crate) node: Option<NodeId>,
     /// The latest time at which the state may have been read, in microseconds.
@@ -24,80 +24,96 @@ impl Oracle {
     ///
     /// # Errors
     /// Returns a description of the missing or unexpected content.
-    pub(crate) fn check_look(&self, look: Look<'_>, required: &BTreeSet<CallId>) -> Result<(), String> {
-        let Look { session, shown, .. } = look;
+    pub(crate) fn check_observation(
+        &self,
+        observation: SessionObservation<'_>,
+        required: &BTreeSet<RequestId>,
+    ) -> Result<(), String> {
+        let SessionObservation { session, observed, .. } = observation;
         if !self.is_planned(session) {
             return Ok(());
         }
-        let required_of = |action: Action| {
-            required.iter().find(|id| self.call(**id).is_some_and(|call| call.planned.action == action))
+        let find_required = |action: Action| {
+            required
+                .iter()
+                .find(|id| self.request(**id).is_some_and(|request| request.planned.action == action))
         };
-        let by = look.node.map_or_else(|| "a node".to_owned(), |node| node.to_string());
-        match shown {
-            Shown::Live(content) => {
-                if let Some((revoke, _)) = required_of(Action::Revoke) {
-                    return Err(format!("{by} reports {session} as live, but request {revoke} revoked it"));
+        let reporter = observation.node.map_or_else(|| "a node".to_owned(), |node| node.to_string());
+        match observed {
+            ObservedState::Live(content) => {
+                if let Some((revoke, _)) = find_required(Action::Revoke) {
+                    return Err(format!(
+                        "{reporter} reports {session} as live, but request {revoke} revoked it"
+                    ));
                 }
-                self.check_content(session, content, required).map_err(|what| format!("{by}: {what}"))
+                self.check_content(session, content, required)
+                    .map_err(|detail| format!("{reporter}: {detail}"))
             }
-            Shown::Revoked => {
-                let mut revokes = self.effects(session).filter(|call| call.planned.action == Action::Revoke);
+            ObservedState::Revoked => {
+                let mut revokes =
+                    self.possible_writes(session).filter(|request| request.planned.action == Action::Revoke);
                 match revokes.next() {
                     Some(_) => Ok(()),
                     None if self.may_be_logged_out(session) => Ok(()),
-                    None => Err(format!("{by} reports {session} as revoked, but no request revoked it")),
+                    None => {
+                        Err(format!("{reporter} reports {session} as revoked, but no request revoked it"))
+                    }
                 }
             }
             // A session that must exist may still be reported as absent if the replica does not know the
             // presented ID, or if the session has expired.
-            Shown::Absent => match required_of(Action::Create) {
+            ObservedState::Absent => match find_required(Action::Create) {
                 Some((create, _))
-                    if !self.may_be_unknown(session, look.by, required)
-                        && !self.may_be_expired(look, required) =>
+                    if !self.may_not_know_id(session, observation.presented_id, required)
+                        && !self.may_be_expired(observation, required) =>
                 {
-                    Err(format!("{by} reports {session} as not found, but request {create} created it"))
+                    Err(format!("{reporter} reports {session} as not found, but request {create} created it"))
                 }
                 _ => Ok(()),
             },
             // A revoked session has no current ID, so it must not be reported as rotated.
-            Shown::Rotated => match required_of(Action::Revoke) {
+            ObservedState::Rotated => match find_required(Action::Revoke) {
                 Some((revoke, _)) => {
-                    Err(format!("{by} reports {session} as rotated, but request {revoke} revoked it"))
+                    Err(format!("{reporter} reports {session} as rotated, but request {revoke} revoked it"))
                 }
                 None => Ok(()),
             },
-            Shown::Partial => Ok(()),
+            ObservedState::Partial => Ok(()),
         }
     }
 
     fn check_content(
         &self,
         session: SessionId,
-        content: &Content,
-        required: &BTreeSet<CallId>,
+        content: &ObservedContent,
+        required: &BTreeSet<RequestId>,
     ) -> Result<(), String> {
-        self.check_born(session, content)?;
-        for (name, value) in content.attributes.iter().filter(|(name, _)| *name != BORN) {
-            self.check_value(session, name, value, required)?;
+        self.check_initial_attribute(session, content)?;
+        for (name, value) in content.attributes.iter().filter(|(name, _)| *name != INITIAL_ATTRIBUTE) {
+            self.check_attribute_value(session, name, value, required)?;
         }
-        self.check_missing(session, content, required)?;
+        self.check_required_fields(session, content, required)?;
         for member in &content.members {
             self.check_member(session, member, required)?;
         }
         self.check_principal(session, content.principal.as_deref(), required)?;
-        let (least, most) = self.counter_range(session, required);
-        if !(least..=most).contains(&content.counter) {
+        let (counter_min, counter_max) = self.counter_range(session, required);
+        if !(counter_min..=counter_max).contains(&content.counter) {
             let counter = content.counter;
-            return Err(format!("the counter of {session} is {counter}, but must be from {least} to {most}"));
+            return Err(format!(
+                "the counter of {session} is {counter}, but must be from {counter_min} to {counter_max}"
+            ));
         }
         Ok(())
     }
 
     /// Checks that a session has the attribute that it was created with. Without it, the record is
     /// incomplete.
-    fn check_born(&self, session: SessionId, content: &Content) -> Result<(), String> {
-        let born = content.attributes.get(BORN);
-        match born.map(|born| self.creates(session).iter().any(|create| value_of(create.id.0) == *born)) {
+    fn check_initial_attribute(&self, session: SessionId, content: &ObservedContent) -> Result<(), String> {
+        let initial_value = content.attributes.get(INITIAL_ATTRIBUTE);
+        match initial_value.map(|initial_value| {
+            self.create_requests(session).iter().any(|create| value_written_by(create.id.0) == *initial_value)
+        }) {
             Some(true) => Ok(()),
             Some(false) => Err(format!("{session} has an initial attribute that no create request wrote")),
             None => Err(format!("{session} is missing the attribute that it was created with")),
@@ -105,24 +121,26 @@ impl Oracle {
     }
 
     /// Checks that some request wrote an attribute's value, and that no required write has superseded it.
-    fn check_value(
+    fn check_attribute_value(
         &self,
         session: SessionId,
         name: &str,
         value: &str,
-        required: &BTreeSet<CallId>,
+        required: &BTreeSet<RequestId>,
     ) -> Result<(), String> {
         let operation = value.strip_prefix('v').and_then(|number| number.parse().ok());
-        let of_name = |call: &Call| {
-            touched(call).is_some_and(|field| matches!(field, Field::Attribute(_)) && field.is(name))
+        let changes_attribute = |request: &TrackedRequest| {
+            changed_field(request)
+                .is_some_and(|field| matches!(field, Field::Attribute(_)) && field.has_name(name))
         };
-        let writers = self.effects(session).filter(|call| Some(call.id.0) == operation);
-        let mut writers =
-            writers.filter(|call| of_name(call) && matches!(call.planned.action, Action::Set { .. }));
+        let writers = self.possible_writes(session).filter(|request| Some(request.id.0) == operation);
+        let mut writers = writers.filter(|request| {
+            changes_attribute(request) && matches!(request.planned.action, Action::Set { .. })
+        });
         let Some(writer) = writers.next() else {
             return Err(format!("{name} of {session} is {value}, which no request wrote"));
         };
-        if self.is_superseded(writer, required, of_name) {
+        if self.is_superseded(writer, required, changes_attribute) {
             return Err(format!("{name} of {session} is {value}, which a later write has replaced"));
         }
         Ok(())
@@ -130,24 +148,30 @@ impl Oracle {
 
     /// Checks that every required attribute, set member and login is present, unless a request may have
     /// removed it.
-    fn check_missing(
+    fn check_required_fields(
         &self,
         session: SessionId,
-        content: &Content,
-        required: &BTreeSet<CallId>,
+        content: &ObservedContent,
+        required: &BTreeSet<RequestId>,
     ) -> Result<(), String> {
         for id in required {
-            let Some(write) = self.call(*id).filter(|call| call.planned.session == session) else { continue };
-            let Some(field) = touched(write).filter(|_| adds(write.planned.action)) else { continue };
-            let is_there = match field {
-                Field::Attribute(_) => content.attributes.keys().any(|name| field.is(name)),
-                Field::Member(_) => content.members.iter().any(|name| field.is(name)),
+            let Some(write) = self.request(*id).filter(|request| request.planned.session == session) else {
+                continue;
+            };
+            let Some(field) = changed_field(write).filter(|_| adds_field(write.planned.action)) else {
+                continue;
+            };
+            let is_present = match field {
+                Field::Attribute(_) => content.attributes.keys().any(|name| field.has_name(name)),
+                Field::Member(_) => content.members.iter().any(|name| field.has_name(name)),
                 Field::Login => content.principal.is_some(),
             };
-            let is_removal = |call: &Call| {
-                touched(call) == Some(field) && !adds(call.planned.action) && self.may_follow(call, write)
+            let is_removal = |request: &TrackedRequest| {
+                changed_field(request) == Some(field)
+                    && !adds_field(request.planned.action)
+                    && self.may_follow(request, write)
             };
-            if !is_there && !self.effects(session).any(is_removal) {
+            if !is_present && !self.possible_writes(session).any(is_removal) {
                 return Err(format!("{session} is missing the write of request {}", id.0));
             }
         }
@@ -159,13 +183,17 @@ impl Oracle {
         &self,
         session: SessionId,
         member: &str,
-        required: &BTreeSet<CallId>,
+        required: &BTreeSet<RequestId>,
     ) -> Result<(), String> {
-        let of_member = |call: &Call| {
-            touched(call).is_some_and(|field| matches!(field, Field::Member(_)) && field.is(member))
+        let changes_member = |request: &TrackedRequest| {
+            changed_field(request)
+                .is_some_and(|field| matches!(field, Field::Member(_)) && field.has_name(member))
         };
-        let is_removal = |call: &Call| of_member(call) && !adds(call.planned.action);
-        let mut additions = self.effects(session).filter(|call| of_member(call) && adds(call.planned.action));
+        let is_removal =
+            |request: &TrackedRequest| changes_member(request) && !adds_field(request.planned.action);
+        let mut additions = self
+            .possible_writes(session)
+            .filter(|request| changes_member(request) && adds_field(request.planned.action));
         // The set is add-wins: a member remains unless a removal has seen each of its additions.
         if additions.any(|addition| !self.is_superseded(addition, required, is_removal)) {
             return Ok(());
@@ -178,15 +206,15 @@ impl Oracle {
         &self,
         session: SessionId,
         principal: Option<&str>,
-        required: &BTreeSet<CallId>,
+        required: &BTreeSet<RequestId>,
     ) -> Result<(), String> {
         let Some(principal) = principal else { return Ok(()) };
-        let is_login = |call: &Call| touched(call) == Some(Field::Login);
-        let is_this = |call: &&Call| match call.planned.action {
+        let is_login = |request: &TrackedRequest| changed_field(request) == Some(Field::Login);
+        let is_principal_login = |request: &&TrackedRequest| match request.planned.action {
             Action::Login { principal: number } => format!("p{number}") == principal,
             _ => false,
         };
-        let mut logins = self.effects(session).filter(is_this);
+        let mut logins = self.possible_writes(session).filter(is_principal_login);
         if logins.any(|login| !self.is_superseded(login, required, is_login)) {
             return Ok(());
         }
@@ -203,7 +231,7 @@ enum Field {
 }
 
 impl Field {
-    fn is(self, name: &str) -> bool {
+    fn has_name(self, name: &str) -> bool {
         match self {
             Self::Attribute(number) => name == format!("a{number}"),
             Self::Member(number) => name == format!("m{number}"),
@@ -212,8 +240,8 @@ impl Field {
     }
 }
 
-fn touched(call: &Call) -> Option<Field> {
-    match call.planned.action {
+fn changed_field(request: &TrackedRequest) -> Option<Field> {
+    match request.planned.action {
         Action::Set { field } | Action::Remove { field } => Some(Field::Attribute(field)),
         Action::AddMember { member } | Action::RemoveMember { member } => Some(Field::Member(member)),
         Action::Login { .. } => Some(Field::Login),
@@ -221,6 +249,6 @@ fn touched(call: &Call) -> Option<Field> {
     }
 }
 
-fn adds(action: Action) -> bool {
+fn adds_field(action: Action) -> bool {
     matches!(action, Action::Set { .. } | Action::AddMember { .. } | Action::Login { .. })
 }

@@ -2,53 +2,60 @@
 
 use std::collections::BTreeSet;
 
-use super::content::Look;
-use super::{Call, CallId, Oracle};
+use super::content::SessionObservation;
+use super::{Oracle, RequestId, TrackedRequest};
 use crate::plan::{Action, SessionId};
 
 /// A node skips a touch that would extend the idle deadline by less than the idle timeout divided by this
 /// number.
-const TOUCH_SHARE: u64 = 20;
+const TOUCH_SKIP_DIVISOR: u64 = 20;
 
 impl Oracle {
     /// Returns the maximum difference between two healthy clocks, plus a margin for rounding.
-    pub(super) fn tolerance_us(&self) -> u64 {
+    pub(super) fn clock_tolerance_us(&self) -> u64 {
         1_000 * self.plan().shape.clock_offset_ms_max + 100_000
     }
 
     /// Returns whether the session may have expired by the time of an observation, on a replica that has all
     /// `required` writes.
-    pub(super) fn may_be_expired(&self, look: Look<'_>, required: &BTreeSet<CallId>) -> bool {
-        let looked_us = look.until_us;
-        let is_off = match look.node {
+    pub(super) fn may_be_expired(
+        &self,
+        observation: SessionObservation<'_>,
+        required: &BTreeSet<RequestId>,
+    ) -> bool {
+        let observed_us = observation.until_us;
+        let may_have_wrong_clock = match observation.node {
             Some(node) => {
-                self.nodes().has_clock_trouble(node, looked_us.saturating_sub(5_000_000), looked_us)
+                self.nodes().had_clock_fault(node, observed_us.saturating_sub(5_000_000), observed_us)
             }
-            None => self.nodes().has_any_clock_trouble(looked_us),
+            None => self.nodes().had_any_clock_fault(observed_us),
         };
-        let Some(absolute_us) = self.absolute_deadline_us_min(look.session) else { return true };
+        let Some(absolute_us) = self.absolute_deadline_us_min(observation.session) else { return true };
         let idle_us = 1_000 * self.plan().shape.idle_timeout_ms;
-        let uses = required.iter().filter_map(|id| self.call(*id)).filter(|call| !self.was_clock_off(call));
-        let used_us = uses.filter_map(|call| match call.planned.action {
-            Action::Create => Some(self.first_sent_us(call)),
+        let uses = required
+            .iter()
+            .filter_map(|id| self.request(*id))
+            .filter(|request| !self.may_have_used_wrong_clock(request));
+        let used_us = uses.filter_map(|request| match request.planned.action {
+            Action::Create => Some(self.first_sent_us(request)),
             // The node may have skipped this touch, so assume the earliest deadline that would allow the
             // skip.
-            Action::Touch => Some(self.first_sent_us(call).saturating_sub(idle_us / TOUCH_SHARE)),
+            Action::Touch => Some(self.first_sent_us(request).saturating_sub(idle_us / TOUCH_SKIP_DIVISOR)),
             _ => None,
         });
         let Some(used_us) = used_us.max() else { return true };
-        is_off || looked_us + self.tolerance_us() >= absolute_us.min(used_us + idle_us)
+        may_have_wrong_clock || observed_us + self.clock_tolerance_us() >= absolute_us.min(used_us + idle_us)
     }
 
     /// Returns the earliest possible absolute deadline of a session, in true time.
     ///
     /// Returns `None` if the session was never created, or if a faulty clock may have set the deadline.
     pub(crate) fn absolute_deadline_us_min(&self, session: SessionId) -> Option<u64> {
-        let creates = self.creates(session);
-        if creates.iter().any(|create| self.was_clock_off(create)) {
+        let creates = self.create_requests(session);
+        if creates.iter().any(|create| self.may_have_used_wrong_clock(create)) {
             return None;
         }
-        let first_us = creates.iter().map(|create| create.invoked_us).min()?;
+        let first_us = creates.iter().map(|create| create.sent_us).min()?;
         Some(first_us + 1_000 * self.plan().shape.absolute_timeout_ms)
     }
 
@@ -63,46 +70,54 @@ impl Oracle {
     /// Returns the latest possible absolute deadline of a session, in true time. Returns `None` if the
     /// deadline cannot be bounded.
     pub(crate) fn absolute_deadline_us_max(&self, session: SessionId) -> Option<u64> {
-        let creates = self.creates(session);
-        if creates.iter().any(|create| self.was_clock_off(create)) {
+        let creates = self.create_requests(session);
+        if creates.iter().any(|create| self.may_have_used_wrong_clock(create)) {
             return None;
         }
         // A create with an unknown result may have been applied as late as now.
-        let ends = creates.iter().map(|create| create.made().map_or(self.now_us, |(_, made_us)| made_us));
-        Some(ends.max()? + 1_000 * self.plan().shape.absolute_timeout_ms + self.tolerance_us())
+        let applied_times_us = creates
+            .iter()
+            .map(|create| create.applied_at().map_or(self.now_us, |(_, applied_us)| applied_us));
+        Some(
+            applied_times_us.max()?
+                + 1_000 * self.plan().shape.absolute_timeout_ms
+                + self.clock_tolerance_us(),
+        )
     }
 
     /// Returns the time at which a request's operation was first sent. A deduplicated retry has no effect of
     /// its own, so the first request's time applies.
-    pub(crate) fn first_sent_us(&self, call: &Call) -> u64 {
-        self.call((call.id.0, false)).map_or(call.invoked_us, |first| first.invoked_us.min(call.invoked_us))
+    pub(crate) fn first_sent_us(&self, request: &TrackedRequest) -> u64 {
+        self.request((request.id.0, false))
+            .map_or(request.sent_us, |first| first.sent_us.min(request.sent_us))
     }
 
     /// Returns the time by which a session has certainly expired, ignoring the requests that were sent at or
     /// after `from_us`. Returns `None` if that time cannot be bounded.
-    pub(crate) fn over_us(&self, session: SessionId, from_us: u64) -> Option<u64> {
-        let mut over_us = 0;
-        for call in self.effects(session).filter(|call| call.invoked_us < from_us) {
+    pub(crate) fn expiry_us_max(&self, session: SessionId, from_us: u64) -> Option<u64> {
+        let mut idle_expiry_us = 0;
+        for request in self.possible_writes(session).filter(|request| request.sent_us < from_us) {
             // A write that is in flight or has an unknown result may still extend the idle deadline, so there
             // is no bound.
-            let (_, made_us) = call.made().filter(|_| !self.was_clock_off(call))?;
-            over_us = over_us.max(made_us + 1_000 * self.plan().shape.idle_timeout_ms);
+            let (_, applied_us) =
+                request.applied_at().filter(|_| !self.may_have_used_wrong_clock(request))?;
+            idle_expiry_us = idle_expiry_us.max(applied_us + 1_000 * self.plan().shape.idle_timeout_ms);
         }
         let absolute_us = self.absolute_deadline_us_max(session)?;
-        Some(absolute_us.min(over_us + self.tolerance_us()))
+        Some(absolute_us.min(idle_expiry_us + self.clock_tolerance_us()))
     }
 
     /// Returns the requests that may have created a session.
-    pub(crate) fn creates(&self, session: SessionId) -> Vec<&Call> {
-        self.effects(session).filter(|call| call.planned.action == Action::Create).collect()
+    pub(crate) fn create_requests(&self, session: SessionId) -> Vec<&TrackedRequest> {
+        self.possible_writes(session).filter(|request| request.planned.action == Action::Create).collect()
     }
 
     /// Returns whether the node that applied a request may have had a wrong clock. If the node is unknown,
     /// any node's clock counts.
-    fn was_clock_off(&self, call: &Call) -> bool {
-        match call.made() {
-            Some((node, made_us)) => self.nodes().has_clock_trouble(node, call.invoked_us, made_us),
-            None => self.nodes().has_any_clock_trouble(self.now_us),
+    fn may_have_used_wrong_clock(&self, request: &TrackedRequest) -> bool {
+        match request.applied_at() {
+            Some((node, applied_us)) => self.nodes().had_clock_fault(node, request.sent_us, applied_us),
+            None => self.nodes().had_any_clock_fault(self.now_us),
         }
     }
 }

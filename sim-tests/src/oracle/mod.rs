@@ -4,27 +4,29 @@
 //! faults of each node. From these, it derives which writes a replica must reflect and which it may reflect.
 //! A timeout is never treated as a failure, because such a write may take effect at any later time, or never.
 
-mod call;
+mod causality;
+mod cluster_history;
 mod content;
-mod effects;
-mod everywhere;
 mod expiry;
 mod ids;
+mod logouts;
 mod node_history;
-mod nodes;
-mod order;
 pub(crate) mod redis;
-mod required;
+mod request;
+mod required_writes;
+mod retries;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-pub(crate) use call::{Call, CallId, Fate};
-pub(crate) use content::Look;
-pub(crate) use ids::IdLook;
-pub(crate) use nodes::{Custody, Nodes};
+pub(crate) use cluster_history::{ClusterHistory, Persistence};
+pub(crate) use content::SessionObservation;
+pub(crate) use ids::IdObservation;
+pub(crate) use request::{RequestId, RequestStatus, TrackedRequest};
 
-use crate::plan::{Action, FaultClass, Level, NodeId, Plan, SessionId, Token, operation_of};
-use crate::record::{Answer, Counts, Happening, IdName, NodeState, Phase, Refusal, Shown};
+use crate::plan::{Action, FaultClass, Level, NodeId, Plan, SessionId, TokenChoice, operation_that_wrote};
+use crate::record::{
+    IdVersion, NodeState, ObservedState, Phase, Rejection, RequestCounts, RequestResult, RunEvent,
+};
 
 /// The maximum duration of a probe at the full level, in microseconds.
 const PROBE_US_MAX: u64 = 3_000_000;
@@ -34,20 +36,20 @@ pub(crate) struct Oracle {
     plan: Plan,
     now_us: u64,
     phase: Phase,
-    counts: Counts,
+    counts: RequestCounts,
     /// The fault classes that were injected, and whether each has had an effect.
     faults: BTreeMap<FaultClass, bool>,
-    nodes: Nodes,
-    redis: redis::History,
-    calls: BTreeMap<CallId, Call>,
-    by_session: BTreeMap<SessionId, BTreeSet<CallId>>,
+    nodes: ClusterHistory,
+    redis: redis::RedisHistory,
+    requests: BTreeMap<RequestId, TrackedRequest>,
+    requests_by_session: BTreeMap<SessionId, BTreeSet<RequestId>>,
     /// The writes that each client's causal token is known to cover, by session and client.
-    held: BTreeMap<(SessionId, u16), BTreeSet<CallId>>,
+    client_tokens: BTreeMap<(SessionId, u16), BTreeSet<RequestId>>,
     /// The writes that the newest causal token of each session is known to cover.
-    newest: BTreeMap<SessionId, BTreeSet<CallId>>,
+    newest_tokens: BTreeMap<SessionId, BTreeSet<RequestId>>,
     /// The latest probe of each session on each node in the comparison phase: its time in microseconds, the
     /// observed state and the state hash.
-    compared: BTreeMap<(SessionId, NodeId), (u64, Shown, u128)>,
+    final_probes: BTreeMap<(SessionId, NodeId), (u64, ObservedState, u128)>,
 }
 
 impl Oracle {
@@ -56,77 +58,95 @@ impl Oracle {
             plan: plan.clone(),
             now_us: 0,
             phase: Phase::Chaos,
-            counts: Counts::default(),
+            counts: RequestCounts::default(),
             faults: BTreeMap::new(),
-            nodes: Nodes::new(plan),
-            redis: redis::History::default(),
-            calls: BTreeMap::new(),
-            by_session: BTreeMap::new(),
-            held: BTreeMap::new(),
-            newest: BTreeMap::new(),
-            compared: BTreeMap::new(),
+            nodes: ClusterHistory::new(plan),
+            redis: redis::RedisHistory::default(),
+            requests: BTreeMap::new(),
+            requests_by_session: BTreeMap::new(),
+            client_tokens: BTreeMap::new(),
+            newest_tokens: BTreeMap::new(),
+            final_probes: BTreeMap::new(),
         }
     }
 
-    pub(crate) fn learn(&mut self, at_us: u64, happening: &Happening) {
+    pub(crate) fn record_event(&mut self, at_us: u64, event: &RunEvent) {
         self.now_us = at_us;
-        self.nodes.learn(at_us, happening);
-        self.redis.learn(at_us, happening);
-        match happening {
-            Happening::Phase(phase) => self.phase = *phase,
-            Happening::Invoked { operation, again, shows } => self.invoked((*operation, *again), *shows),
-            Happening::Answered { operation, again, answer } => self.answered((*operation, *again), answer),
-            Happening::FaultBegan { class, .. } => {
+        self.nodes.record_event(at_us, event);
+        self.redis.record_event(at_us, event);
+        match event {
+            RunEvent::PhaseStarted(phase) => self.phase = *phase,
+            RunEvent::RequestSent { operation, is_retry, presented_id } => {
+                self.on_request_sent((*operation, *is_retry), *presented_id)
+            }
+            RunEvent::RequestCompleted { operation, is_retry, result } => {
+                self.on_request_completed((*operation, *is_retry), result)
+            }
+            RunEvent::FaultStarted { class, .. } => {
                 self.faults.entry(*class).or_default();
             }
-            Happening::FaultObserved { class, .. } => {
+            RunEvent::FaultObserved { class, .. } => {
                 self.faults.insert(*class, true);
             }
-            Happening::Probed { node, session, shown, state_hash } if self.phase == Phase::Comparison => {
-                self.compared.insert((*session, *node), (at_us, shown.clone(), *state_hash));
+            RunEvent::SessionProbed { node, session, observed, state_hash }
+                if self.phase == Phase::Comparison =>
+            {
+                self.final_probes.insert((*session, *node), (at_us, observed.clone(), *state_hash));
             }
             // A removed node may return with its old disk and be probed before it learns of its removal. Its
             // probes no longer count.
-            Happening::Node { node, state: NodeState::Removed } => {
-                self.compared.retain(|(_, looked_at), _| looked_at != node);
+            RunEvent::NodeStateChanged { node, state: NodeState::Removed } => {
+                self.final_probes.retain(|(_, probed_node), _| probed_node != node);
             }
             _ => {}
         }
     }
 
-    fn invoked(&mut self, id: CallId, shows: IdName) {
+    fn on_request_sent(&mut self, id: RequestId, presented_id: IdVersion) {
         // Requests of the liveness phase are not in the plan, and are not tracked.
         let Some(mut planned) = self.plan.operations.get(id.0).copied() else { return };
-        let is_of_session = planned.action.is_of_session();
-        if !is_of_session {
-            planned.token = Token::None;
+        let targets_session = planned.action.targets_session();
+        if !targets_session {
+            planned.token = TokenChoice::None;
         }
-        let covered = match planned.token {
-            Token::Own => self.held.get(&(planned.session, planned.client)),
-            Token::Newest => self.newest.get(&planned.session),
-            Token::None | Token::Forged => None,
+        let token_writes = match planned.token {
+            TokenChoice::Own => self.client_tokens.get(&(planned.session, planned.client)),
+            TokenChoice::Newest => self.newest_tokens.get(&planned.session),
+            TokenChoice::None | TokenChoice::Forged => None,
         };
-        let covered = covered.cloned().unwrap_or_default();
-        let (invoked_us, fate) = (self.now_us, Fate::Pending);
-        self.calls.insert(id, Call { id, planned, shows, invoked_us, answered_us: None, fate, covered });
-        if is_of_session {
-            self.by_session.entry(planned.session).or_default().insert(id);
+        let token_writes = token_writes.cloned().unwrap_or_default();
+        let sent_us = self.now_us;
+        let status = RequestStatus::Pending;
+        self.requests.insert(
+            id,
+            TrackedRequest { id, planned, presented_id, sent_us, completed_us: None, status, token_writes },
+        );
+        if targets_session {
+            self.requests_by_session.entry(planned.session).or_default().insert(id);
         }
     }
 
-    fn answered(&mut self, id: CallId, answer: &Answer) {
-        let (count, fate) = match answer {
-            Answer::Acknowledged { node } => (&mut self.counts.succeeded, Fate::Acknowledged(*node)),
-            Answer::Partly { node } => (&mut self.counts.unknown, Fate::Partly(*node)),
-            Answer::Read { node, shown } => (&mut self.counts.succeeded, Fate::Read(*node, shown.clone())),
-            Answer::Refused(refusal) => (&mut self.counts.refused, Fate::Refused(*refusal)),
-            Answer::Unknown => (&mut self.counts.unknown, Fate::Unknown),
+    fn on_request_completed(&mut self, id: RequestId, result: &RequestResult) {
+        let (count, status) = match result {
+            RequestResult::Acknowledged { node } => {
+                (&mut self.counts.succeeded, RequestStatus::Acknowledged(*node))
+            }
+            RequestResult::PartialSuccess { node } => {
+                (&mut self.counts.unknown, RequestStatus::PartialSuccess(*node))
+            }
+            RequestResult::Read { node, observed } => {
+                (&mut self.counts.succeeded, RequestStatus::Read(*node, observed.clone()))
+            }
+            RequestResult::Rejected(rejection) => {
+                (&mut self.counts.rejected, RequestStatus::Rejected(*rejection))
+            }
+            RequestResult::Unknown => (&mut self.counts.unknown, RequestStatus::Unknown),
         };
         *count += 1;
-        if let Some(call) = self.calls.get_mut(&id) {
-            call.answered_us = Some(self.now_us);
-            call.fate = fate;
-            self.hands_out_token(id);
+        if let Some(request) = self.requests.get_mut(&id) {
+            request.completed_us = Some(self.now_us);
+            request.status = status;
+            self.update_tokens(id);
         }
     }
 
@@ -134,57 +154,66 @@ impl Oracle {
     ///
     /// The response's token covers the writes of the request's token, the request's own write and the values
     /// that it read. It also covers all earlier writes that the node accepted and has not lost.
-    fn hands_out_token(&mut self, id: CallId) {
-        let Some(call) = self.calls.get(&id) else { return };
-        if !call.planned.action.is_of_session() {
+    fn update_tokens(&mut self, id: RequestId) {
+        let Some(request) = self.requests.get(&id) else { return };
+        if !request.planned.action.targets_session() {
             return;
         }
-        let node = match &call.fate {
-            Fate::Acknowledged(node) | Fate::Read(node, Shown::Live(_)) => *node,
-            Fate::Unknown if self.plan.level == Level::Full => {
+        let node = match &request.status {
+            RequestStatus::Acknowledged(node) | RequestStatus::Read(node, ObservedState::Live(_)) => *node,
+            RequestStatus::Unknown if self.plan.level == Level::Full => {
                 // The client may now have a token from an unknown node, so assume nothing about what it
                 // covers.
-                let (session, client) = (call.planned.session, call.planned.client);
-                self.held.remove(&(session, client));
-                self.newest.remove(&session);
+                let session = request.planned.session;
+                let client = request.planned.client;
+                self.client_tokens.remove(&(session, client));
+                self.newest_tokens.remove(&session);
                 return;
             }
             _ => return,
         };
-        let mut named = call.covered.clone();
-        named.extend(self.made_at(call.planned.session, node, call.invoked_us, self.now_us));
-        if call.planned.action.is_write() {
-            named.insert(id);
+        let mut covered = request.token_writes.clone();
+        covered.extend(self.retained_local_writes(
+            request.planned.session,
+            node,
+            request.sent_us,
+            self.now_us,
+        ));
+        if request.planned.action.is_write() {
+            covered.insert(id);
         }
-        if let Fate::Read(_, Shown::Live(content)) = &call.fate {
-            named.extend(content.attributes.values().filter_map(|value| self.only_writer(value)));
+        if let RequestStatus::Read(_, ObservedState::Live(content)) = &request.status {
+            covered.extend(content.attributes.values().filter_map(|value| self.unique_writer(value)));
         }
-        let (session, client) = (call.planned.session, call.planned.client);
-        let tokens =
-            [self.held.entry((session, client)).or_default(), self.newest.entry(session).or_default()];
+        let session = request.planned.session;
+        let client = request.planned.client;
+        let tokens = [
+            self.client_tokens.entry((session, client)).or_default(),
+            self.newest_tokens.entry(session).or_default(),
+        ];
         for token in tokens {
             // Core-level clients merge their tokens, but the client library keeps only the latest one.
             if self.plan.level == Level::Full {
                 token.clear();
             }
-            token.extend(named.iter().copied());
+            token.extend(covered.iter().copied());
         }
     }
 
     /// Returns the request that wrote `value`, unless its operation was sent twice and the writer is
     /// ambiguous.
-    fn only_writer(&self, value: &str) -> Option<CallId> {
-        let operation = operation_of(value.as_bytes())?;
-        let is_sent = |again| self.calls.contains_key(&(operation, again));
+    fn unique_writer(&self, value: &str) -> Option<RequestId> {
+        let operation = operation_that_wrote(value.as_bytes())?;
+        let is_sent = |is_retry| self.requests.contains_key(&(operation, is_retry));
         (is_sent(false) && !is_sent(true)).then_some((operation, false))
     }
 
-    pub(crate) fn counts(&self) -> Counts {
+    pub(crate) fn request_counts(&self) -> RequestCounts {
         self.counts
     }
 
     /// Returns the fault classes that were injected, and whether each has had an effect.
-    pub(crate) fn faults(&self) -> BTreeMap<FaultClass, bool> {
+    pub(crate) fn fault_coverage(&self) -> BTreeMap<FaultClass, bool> {
         self.faults.clone()
     }
 
@@ -192,7 +221,7 @@ impl Oracle {
         &self.plan
     }
 
-    pub(crate) fn nodes(&self) -> &Nodes {
+    pub(crate) fn nodes(&self) -> &ClusterHistory {
         &self.nodes
     }
 
@@ -203,7 +232,7 @@ impl Oracle {
     /// Returns the earliest time at which a probe that was recorded at `at_us` may have started.
     ///
     /// A probe is instantaneous at the core level, but is a request that takes time at the full level.
-    pub(crate) fn probed_us_min(&self, at_us: u64) -> u64 {
+    pub(crate) fn probe_start_us_min(&self, at_us: u64) -> u64 {
         match self.plan.level {
             Level::Core => at_us,
             Level::Full => at_us.saturating_sub(PROBE_US_MAX),
@@ -211,19 +240,25 @@ impl Oracle {
     }
 
     /// Returns the request with this ID. Requests of the liveness phase are not tracked.
-    pub(crate) fn call(&self, id: CallId) -> Option<&Call> {
-        self.calls.get(&id)
+    pub(crate) fn request(&self, id: RequestId) -> Option<&TrackedRequest> {
+        self.requests.get(&id)
     }
 
     /// Returns all requests that have been sent for a session so far.
-    pub(crate) fn calls(&self, session: SessionId) -> impl Iterator<Item = &Call> + Clone {
-        let ids = self.by_session.get(&session).into_iter().flatten();
-        ids.filter_map(|id| self.calls.get(id))
+    pub(crate) fn session_requests(
+        &self,
+        session: SessionId,
+    ) -> impl Iterator<Item = &TrackedRequest> + Clone {
+        let ids = self.requests_by_session.get(&session).into_iter().flatten();
+        ids.filter_map(|id| self.requests.get(id))
     }
 
     /// Returns the requests that may have changed a session: all of its writes that were not rejected.
-    pub(crate) fn effects(&self, session: SessionId) -> impl Iterator<Item = &Call> + Clone {
-        self.calls(session).filter(|call| call.may_have_effect())
+    pub(crate) fn possible_writes(
+        &self,
+        session: SessionId,
+    ) -> impl Iterator<Item = &TrackedRequest> + Clone {
+        self.session_requests(session).filter(|request| request.may_have_effect())
     }
 
     /// Returns whether a session is part of the plan. Sessions of the liveness phase are not, so the oracle
@@ -234,26 +269,35 @@ impl Oracle {
 
     /// Returns every session that a tracked request has targeted.
     pub(crate) fn sessions(&self) -> impl Iterator<Item = SessionId> + '_ {
-        self.by_session.keys().copied()
+        self.requests_by_session.keys().copied()
     }
 
     /// Returns the latest probe of each session on each node in the comparison phase, as `(session, node,
     /// at_us, observed, state_hash)`.
-    pub(crate) fn compared(&self) -> impl Iterator<Item = (SessionId, NodeId, u64, &Shown, u128)> {
-        let looks = self.compared.iter();
-        looks.map(|((session, node), (at_us, shown, hash))| (*session, *node, *at_us, shown, *hash))
+    pub(crate) fn final_probes(
+        &self,
+    ) -> impl Iterator<Item = (SessionId, NodeId, u64, &ObservedState, u128)> {
+        let probes = self.final_probes.iter();
+        probes.map(|((session, node), (at_us, observed, hash))| (*session, *node, *at_us, observed, *hash))
     }
 
     /// Returns the session state that a request's response reveals, and the responding node if it is known.
-    pub(crate) fn shown_by<'a>(&self, call: &'a Call) -> Option<(Option<NodeId>, &'a Shown)> {
-        const ABSENT: &Shown = &Shown::Absent;
-        const REVOKED: &Shown = &Shown::Revoked;
-        const ROTATED: &Shown = &Shown::Rotated;
-        match &call.fate {
-            Fate::Read(node, shown) => Some((Some(*node), shown)),
-            Fate::Refused(Refusal::NotFound) if call.planned.action != Action::Create => Some((None, ABSENT)),
-            Fate::Refused(Refusal::Revoked) if call.planned.action != Action::Create => Some((None, REVOKED)),
-            Fate::Refused(Refusal::Rotated) => Some((None, ROTATED)),
+    pub(crate) fn state_observed_by<'a>(
+        &self,
+        request: &'a TrackedRequest,
+    ) -> Option<(Option<NodeId>, &'a ObservedState)> {
+        const ABSENT: &ObservedState = &ObservedState::Absent;
+        const REVOKED: &ObservedState = &ObservedState::Revoked;
+        const ROTATED: &ObservedState = &ObservedState::Rotated;
+        match &request.status {
+            RequestStatus::Read(node, observed) => Some((Some(*node), observed)),
+            RequestStatus::Rejected(Rejection::NotFound) if request.planned.action != Action::Create => {
+                Some((None, ABSENT))
+            }
+            RequestStatus::Rejected(Rejection::Revoked) if request.planned.action != Action::Create => {
+                Some((None, REVOKED))
+            }
+            RequestStatus::Rejected(Rejection::Rotated) => Some((None, ROTATED)),
             _ => None,
         }
     }

@@ -6,73 +6,74 @@ use crate::record::NodeState;
 
 /// The data that a node may have lost in one incident.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Setback {
+pub(super) enum DataLoss {
     /// The writes that were not yet synced, or that the failed disk could no longer sync.
     Unsynced,
     /// Any write. The node lost one record or its whole disk, or its disk will never be read again.
-    Any,
+    AnyWrite,
     /// The writes that were not on the disk at this backup time, in microseconds.
-    Since(u64),
+    SinceBackup(u64),
 }
 
 /// An interval of simulated time. It has no end while `until_us` is `None`.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Span {
+pub(super) struct TimeSpan {
     pub(super) from_us: u64,
     pub(super) until_us: Option<u64>,
 }
 
-impl Span {
+impl TimeSpan {
     pub(super) fn overlap_us(self, from_us: u64, until_us: u64) -> u64 {
         self.until_us.unwrap_or(u64::MAX).min(until_us).saturating_sub(self.from_us.max(from_us))
     }
 
     /// Returns whether this span overlaps the given interval, after extending the span's end by `margin_us`.
-    pub(super) fn touches(self, from_us: u64, until_us: u64, margin_us: u64) -> bool {
+    pub(super) fn overlaps(self, from_us: u64, until_us: u64, margin_us: u64) -> bool {
         self.from_us <= until_us && self.until_us.is_none_or(|end_us| end_us + margin_us >= from_us)
     }
 }
 
 /// The state changes and faults of one node. All times are in microseconds since the start of the run.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Node {
+pub(super) struct NodeHistory {
     pub(super) region: Option<usize>,
     pub(super) state: Option<NodeState>,
     pub(super) up_since_us: u64,
-    pub(super) starts: Vec<u64>,
-    pub(super) setbacks: Vec<(u64, Setback)>,
-    pub(super) pauses: Vec<Span>,
+    pub(super) start_times_us: Vec<u64>,
+    pub(super) data_losses: Vec<(u64, DataLoss)>,
+    pub(super) pauses: Vec<TimeSpan>,
     /// The periods in which the disk was slow, each with the added latency in microseconds.
-    pub(super) slow: Vec<(Span, u64)>,
+    pub(super) slow_disk_periods: Vec<(TimeSpan, u64)>,
     /// The periods in which the disk rejected writes. Each lasts until the node restarts.
-    pub(super) bad_disk: Vec<Span>,
+    pub(super) failed_disk_periods: Vec<TimeSpan>,
     /// The period of each clock fault, by the fault's index in the plan.
-    pub(super) clock_faults: BTreeMap<usize, Span>,
+    pub(super) clock_faults: BTreeMap<usize, TimeSpan>,
     pub(super) removed_us: Option<u64>,
     /// The times at which the node reported that every replica has its data.
-    pub(super) handed_over_us: Vec<u64>,
+    pub(super) handover_times_us: Vec<u64>,
 }
 
-impl Node {
-    pub(super) fn changes(&mut self, at_us: u64, state: NodeState) {
+impl NodeHistory {
+    pub(super) fn set_state(&mut self, at_us: u64, state: NodeState) {
         if let Some(pause) = self.pauses.last_mut().filter(|pause| pause.until_us.is_none()) {
             pause.until_us = Some(at_us);
         }
         match state {
             NodeState::Up | NodeState::Unready => {
-                let ran = [NodeState::Up, NodeState::Unready, NodeState::Paused];
-                if self.state.is_none_or(|state| !ran.contains(&state)) {
-                    self.starts.push(at_us);
+                let running_states = [NodeState::Up, NodeState::Unready, NodeState::Paused];
+                if self.state.is_none_or(|state| !running_states.contains(&state)) {
+                    self.start_times_us.push(at_us);
                     self.up_since_us = at_us;
-                    let bad = self.bad_disk.iter_mut().filter(|span| span.until_us.is_none());
-                    bad.for_each(|span| span.until_us = Some(at_us));
+                    let open_failures =
+                        self.failed_disk_periods.iter_mut().filter(|span| span.until_us.is_none());
+                    open_failures.for_each(|span| span.until_us = Some(at_us));
                 }
             }
-            NodeState::Down | NodeState::Refused => self.setbacks.push((at_us, Setback::Unsynced)),
-            NodeState::Paused => self.pauses.push(Span { from_us: at_us, until_us: None }),
+            NodeState::Down | NodeState::Exited => self.data_losses.push((at_us, DataLoss::Unsynced)),
+            NodeState::Paused => self.pauses.push(TimeSpan { from_us: at_us, until_us: None }),
             NodeState::Removed => {
                 self.removed_us.get_or_insert(at_us);
-                self.setbacks.push((at_us, Setback::Any));
+                self.data_losses.push((at_us, DataLoss::AnyWrite));
             }
         }
         if state == NodeState::Up {
@@ -87,13 +88,13 @@ impl Node {
     ///
     /// A healthy node syncs within `window_us`. Pauses and a slow disk extend that window, and a failed disk
     /// never syncs.
-    pub(super) fn is_synced(&self, made_us: u64, at_us: u64, window_us: u64) -> bool {
-        if self.bad_disk.iter().any(|span| span.touches(made_us, made_us, 0)) {
+    pub(super) fn is_synced(&self, applied_us: u64, at_us: u64, window_us: u64) -> bool {
+        if self.failed_disk_periods.iter().any(|span| span.overlaps(applied_us, applied_us, 0)) {
             return false;
         }
-        let paused_us: u64 = self.pauses.iter().map(|pause| pause.overlap_us(made_us, at_us)).sum();
-        let slow = self.slow.iter().filter(|(span, _)| span.touches(made_us, at_us, 0));
-        let slow_us: u64 = slow.map(|(_, by_us)| 8 * by_us).sum();
-        at_us.saturating_sub(made_us) >= window_us + paused_us + slow_us
+        let paused_us: u64 = self.pauses.iter().map(|pause| pause.overlap_us(applied_us, at_us)).sum();
+        let slow = self.slow_disk_periods.iter().filter(|(span, _)| span.overlaps(applied_us, at_us, 0));
+        let slow_us: u64 = slow.map(|(_, added_us)| 8 * added_us).sum();
+        at_us.saturating_sub(applied_us) >= window_us + paused_us + slow_us
     }
 }

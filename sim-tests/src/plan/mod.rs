@@ -4,19 +4,23 @@
 //! by removing parts, and run at either level. Random choices during the run, such as latencies and message
 //! loss, come from generators that the plan seeds.
 
-mod draw;
 mod fault;
+mod generate;
 mod operation;
 pub mod redis;
 mod shape;
 
-pub use draw::{draw, has_redis_workload, redis_steps};
-pub(crate) use fault::Particulars;
-pub use fault::{Cut, Fault, FaultClass, INEXPRESSIBLE, PlannedFault, expressible, is_expressible};
-pub use operation::{
-    Action, BORN, Consistency, Durability, PlannedOperation, Shows, Token, operation_of, value_of,
+pub(crate) use fault::FaultParameterSource;
+pub use fault::{
+    Fault, FaultClass, PartitionMode, PlannedFault, UNSUPPORTED_AT_FULL_LEVEL, is_fault_supported,
+    supported_fault_classes,
 };
-pub use shape::{Latency, NodeId, RegionShape, SessionId, Shape};
+pub use generate::{generate_plan, generate_redis_tasks, has_redis_workload};
+pub use operation::{
+    Action, Consistency, Durability, INITIAL_ATTRIBUTE, IdChoice, PlannedOperation, TokenChoice,
+    operation_that_wrote, value_written_by,
+};
+pub use shape::{ClusterShape, LatencyRange, NodeId, RegionShape, SessionId};
 
 use serde::{Deserialize, Serialize};
 
@@ -60,7 +64,7 @@ pub struct Plan {
     /// The name of the scenario that produced this plan, or `None` for a random plan.
     pub scenario: Option<String>,
     /// The initial cluster and its settings.
-    pub shape: Shape,
+    pub shape: ClusterShape,
     /// The duration of the chaos phase in milliseconds, counted from when the cluster is up.
     pub chaos_ms: u64,
     /// The time limit for all replicas to converge after the faults end, in milliseconds.
@@ -85,7 +89,7 @@ impl Plan {
     }
 
     /// Returns the class of each planned fault.
-    pub fn classes(&self) -> impl Iterator<Item = FaultClass> {
+    pub fn fault_classes(&self) -> impl Iterator<Item = FaultClass> {
         self.faults.iter().map(|planned| planned.fault.class())
     }
 }

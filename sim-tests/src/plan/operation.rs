@@ -32,7 +32,7 @@ pub enum Durability {
 /// Selects the causal token that a request presents.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Token {
+pub enum TokenChoice {
     /// The request presents no token.
     None,
     /// The newest token that the sending client has received for the session.
@@ -46,7 +46,7 @@ pub enum Token {
 /// Selects the session ID that a request presents, among the IDs that clients have received for the session.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Shows {
+pub enum IdChoice {
     /// The newest ID that has not yet been rejected as rotated.
     #[default]
     Newest,
@@ -135,10 +135,10 @@ pub struct PlannedOperation {
     /// The durability of a write. Reads ignore it.
     pub durability: Durability,
     /// The causal token to present, which determines the writes that the request must see.
-    pub token: Token,
+    pub token: TokenChoice,
     /// The session ID to present. It is ignored for creates, global logouts and namespace logouts.
     #[serde(default)]
-    pub shows: Shows,
+    pub shows: IdChoice,
     /// Whether the client sends the request a second time with the same idempotency key, regardless of the
     /// first result.
     pub repeated: bool,
@@ -155,28 +155,28 @@ impl Action {
 
     /// Returns whether the action applies to the operation's session. Global and namespace logouts do not.
     #[must_use]
-    pub fn is_of_session(self) -> bool {
+    pub fn targets_session(self) -> bool {
         !matches!(self, Self::LogOutEverywhere { .. } | Self::EndNamespace)
     }
 
     /// Returns whether the action looks up an existing session by presenting one of its IDs.
     #[must_use]
-    pub fn shows_id(self) -> bool {
-        self != Self::Create && self.is_of_session()
+    pub fn presents_id(self) -> bool {
+        self != Self::Create && self.targets_session()
     }
 }
 
 /// The name of the attribute that every session is created with. No later operation changes it.
-pub const BORN: &str = "born";
+pub const INITIAL_ATTRIBUTE: &str = "born";
 
 /// Returns the unique value that the operation with this plan index writes.
 #[must_use]
-pub fn value_of(operation: usize) -> String {
+pub fn value_written_by(operation: usize) -> String {
     format!("v{operation}")
 }
 
 /// Returns the plan index of the operation that wrote `value`, or `None` if the value has another format.
 #[must_use]
-pub fn operation_of(value: &[u8]) -> Option<usize> {
+pub fn operation_that_wrote(value: &[u8]) -> Option<usize> {
     std::str::from_utf8(value).ok()?.strip_prefix('v')?.parse().ok()
 }

@@ -2,7 +2,7 @@
 
 /// The kind of data that a key stores, which determines the commands that clients send to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Family {
+pub enum KeyKind {
     /// A string that is overwritten, deleted and reused.
     Text,
     /// A hash whose fields are written and removed individually.
@@ -25,16 +25,16 @@ pub enum Family {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Key {
     /// The kind of data that the key stores.
-    pub family: Family,
+    pub kind: KeyKind,
     /// The index of the only region that writes the key, or `None` if any region may write it.
-    pub home: Option<usize>,
+    pub home_region: Option<usize>,
     /// A number that distinguishes keys of the same kind.
     pub number: u64,
 }
 
 /// The number of distinct fields in a hash or members in a set. Each is called a slot, and slots are numbered
 /// from 0.
-pub const SLOTS: u8 = 3;
+pub const SLOT_COUNT: u8 = 3;
 
 /// A command, transaction or script on one [`Key`]. A request that stores a value stores its own ID.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -46,19 +46,19 @@ pub enum Command {
     /// `SET NX`, with a TTL in milliseconds if one is given.
     SetIfAbsent(Option<u64>),
     /// `GETSET`, which writes a value and returns the previous one.
-    Swap,
+    GetSet,
     /// `GETDEL`, which deletes the key and returns its value.
-    Take,
+    GetDel,
     /// `DEL` of the whole key.
     Delete,
     /// `HSET` of the hash field, or `SADD` of the set member, with this number.
-    Put(u8),
+    PutSlot(u8),
     /// `HDEL` of the hash field, or `SREM` of the set member, with this number.
-    Remove(u8),
+    RemoveSlot(u8),
     /// `INCR` of a counter.
     Increment,
     /// A script that deletes a lock if the request with this ID holds it.
-    Release(usize),
+    ReleaseLock(usize),
     /// `GETSET` of both keys of a pair, in a `MULTI` transaction.
     TransferInMulti,
     /// `GETSET` of both keys of a pair, in a script.
@@ -72,7 +72,7 @@ pub enum Command {
 
 /// The work that a Redis client performs on one connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Task {
+pub enum ClientTask {
     /// Sends all commands before it reads a reply.
     Pipeline(Vec<(Key, Command)>),
     /// Acquires a lock, and releases it after this many milliseconds.
@@ -85,13 +85,13 @@ pub enum Task {
 
 /// A client task together with its start time and target node.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Step {
+pub struct ScheduledTask {
     /// The start time, in milliseconds from the start of the chaos phase.
     pub at_ms: u64,
     /// The index of the client's region.
     pub region: usize,
     /// Selects the target among the region's nodes that are running at the start time.
-    pub node: usize,
+    pub node_selector: usize,
     /// The work that the client performs.
-    pub task: Task,
+    pub task: ClientTask,
 }

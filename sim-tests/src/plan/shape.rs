@@ -43,7 +43,7 @@ pub struct RegionShape {
 /// uniformly from it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Latency {
+pub struct LatencyRange {
     /// The minimum latency, in microseconds.
     pub us_min: u64,
     /// The maximum latency, in microseconds.
@@ -54,7 +54,7 @@ pub struct Latency {
 /// product's defaults.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Shape {
+pub struct ClusterShape {
     /// The cluster's regions. A region is identified by its index in this list.
     pub regions: Vec<RegionShape>,
     /// The number of replicas that each partition has in each region.
@@ -62,9 +62,9 @@ pub struct Shape {
     /// The number of partitions, which is a power of two.
     pub partition_count: u32,
     /// The one-way latency within a region, both between nodes and from a client to a node.
-    pub lan: Latency,
+    pub lan: LatencyRange,
     /// The one-way latency between regions.
-    pub wan: Latency,
+    pub wan: LatencyRange,
     /// The number of sessions that the planned operations use.
     pub sessions: u32,
     /// The number of clients. Client `c` is in region `c % regions`.
@@ -96,7 +96,7 @@ pub struct Shape {
     /// The nodes' `replication.buffer_bytes_max` setting.
     pub buffer_bytes_max: usize,
     /// The fsync latency of a healthy disk, in microseconds.
-    pub sync_us: Latency,
+    pub sync_us: LatencyRange,
     /// Overrides the nodes' `membership.snapshot_entries` setting. Small values truncate the Raft log early.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub snapshot_entries: Option<u64>,
@@ -121,15 +121,15 @@ fn is_none(browsers: &u16) -> bool {
     *browsers == 0
 }
 
-impl Shape {
+impl ClusterShape {
     /// Returns the number of nodes that the cluster starts with.
     #[must_use]
-    pub fn nodes(&self) -> u16 {
+    pub fn node_count(&self) -> u16 {
         self.regions.iter().map(|region| region.nodes).sum()
     }
 
     /// Returns each initial node together with the index of its region.
-    pub fn placed(&self) -> impl Iterator<Item = (NodeId, usize)> {
+    pub fn nodes_with_regions(&self) -> impl Iterator<Item = (NodeId, usize)> {
         let regions = self.regions.iter().enumerate();
         regions
             .flat_map(|(index, region)| (0..region.nodes).map(move |_| index))
@@ -141,15 +141,24 @@ impl Shape {
     /// round-robin to three zones.
     #[must_use]
     pub fn zone_of(&self, node: NodeId) -> Option<(usize, usize)> {
-        let (_, region) = self.placed().find(|(placed, _)| *placed == node)?;
-        Some((region, self.placed().filter(|(placed, of)| *of == region && *placed < node).count() % 3))
+        let (_, region) = self.nodes_with_regions().find(|(candidate, _)| *candidate == node)?;
+        Some((
+            region,
+            self.nodes_with_regions()
+                .filter(|(candidate, candidate_region)| *candidate_region == region && *candidate < node)
+                .count()
+                % 3,
+        ))
     }
 
     /// Returns all nodes in the same availability zone as `node`, including `node` itself.
     #[must_use]
-    pub fn zone_mates(&self, node: NodeId) -> Vec<NodeId> {
+    pub fn nodes_in_same_zone(&self, node: NodeId) -> Vec<NodeId> {
         let zone = self.zone_of(node);
-        self.placed().map(|(placed, _)| placed).filter(|placed| self.zone_of(*placed) == zone).collect()
+        self.nodes_with_regions()
+            .map(|(candidate, _)| candidate)
+            .filter(|candidate| self.zone_of(*candidate) == zone)
+            .collect()
     }
 
     /// Returns the value for `replication.release_after_ms`. It exceeds the time that a healthy node needs to

@@ -1,80 +1,101 @@
 //! Formats faults as sentences.
 
-use super::{Names, duration};
-use crate::plan::{Cut, Fault};
+use super::{ClusterNames, format_duration_ms};
+use crate::plan::{Fault, PartitionMode};
 
 /// Describes a fault in one sentence, without its start time or duration.
 #[must_use]
-pub fn fault(fault: &Fault, names: &Names) -> String {
-    let node = |id| names.node(id);
+pub fn describe_fault(fault: &Fault, names: &ClusterNames) -> String {
+    let node = |id| names.node_name(id);
     match fault {
         Fault::RegionCut { region, cut } => {
-            format!("{} is partitioned from all other regions ({})", names.region(*region), manner(*cut))
+            format!(
+                "{} is partitioned from all other regions ({})",
+                names.region_name(*region),
+                describe_partition_mode(*cut)
+            )
         }
         Fault::Partition { left, cut } => {
             format!(
                 "a network partition separates {} from the other nodes ({})",
-                names.nodes(left),
-                manner(*cut)
+                names.join_node_names(left),
+                describe_partition_mode(*cut)
             )
         }
         Fault::OneWay { from, to } => format!("messages from {} to {} are dropped", node(*from), node(*to)),
         Fault::Bridge { node: bridge, left } => {
             format!(
                 "a network partition separates {} from the other nodes, but {} reaches both sides",
-                names.nodes(left),
+                names.join_node_names(left),
                 node(*bridge)
             )
         }
         Fault::Clog { from, to } => {
             format!("messages from {} to {} are delayed until the fault ends", node(*from), node(*to))
         }
-        Fault::Loss { permille } => format!("{} of messages are dropped", percent(*permille)),
-        Fault::Duplicate { permille } => format!("{} of messages are duplicated", percent(*permille)),
-        Fault::Reorder { permille } => format!("{} of messages are reordered", percent(*permille)),
+        Fault::Loss { permille } => {
+            format!("{} of messages are dropped", format_permille_as_percent(*permille))
+        }
+        Fault::Duplicate { permille } => {
+            format!("{} of messages are duplicated", format_permille_as_percent(*permille))
+        }
+        Fault::Reorder { permille } => {
+            format!("{} of messages are reordered", format_permille_as_percent(*permille))
+        }
         Fault::Delay { extra_ms } => {
-            format!("latency between regions increases by {} in each direction", duration(*extra_ms))
+            format!(
+                "latency between regions increases by {} in each direction",
+                format_duration_ms(*extra_ms)
+            )
         }
         Fault::Reset { a, b } => format!("the connections between {} and {} are reset", node(*a), node(*b)),
         Fault::PowerLoss { node: lost, torn: false } => format!("{} loses power", node(*lost)),
         Fault::PowerLoss { node: lost, torn: true } => {
             format!("{} loses power in the middle of a disk write", node(*lost))
         }
-        Fault::RegionPowerLoss { region } => format!("{} loses power", names.region(*region)),
+        Fault::RegionPowerLoss { region } => format!("{} loses power", names.region_name(*region)),
         Fault::Pause { node: paused } => format!("{} is paused", node(*paused)),
-        Fault::LongOutage { node: away } => {
-            format!("{} has a long outage", node(*away))
+        Fault::LongOutage { node: down_node } => {
+            format!("{} has a long outage", node(*down_node))
         }
         Fault::RegionLost { region } => {
-            format!("{} is destroyed with its disks, then replaced by new nodes", names.region(*region))
+            format!("{} is destroyed with its disks, then replaced by new nodes", names.region_name(*region))
         }
-        Fault::ClockDrift { node: off, ppm } => {
-            format!("the clock of {} drifts by {ppm:+} ppm", node(*off))
+        Fault::ClockDrift { node: clock_node, ppm } => {
+            format!("the clock of {} drifts by {ppm:+} ppm", node(*clock_node))
         }
-        Fault::ClockStep { node: off, by_ms } => {
-            let way = if *by_ms < 0 { "back" } else { "ahead" };
-            format!("the clock of {} jumps {} {way}", node(*off), duration(by_ms.unsigned_abs()))
+        Fault::ClockStep { node: clock_node, by_ms } => {
+            let direction = if *by_ms < 0 { "back" } else { "ahead" };
+            format!(
+                "the clock of {} jumps {} {direction}",
+                node(*clock_node),
+                format_duration_ms(by_ms.unsigned_abs())
+            )
         }
-        Fault::BootClockBack { node: off, by_ms } => {
-            format!("{} restarts with its clock set back by {}", node(*off), duration(*by_ms))
+        Fault::BootClockBack { node: clock_node, by_ms } => {
+            format!(
+                "{} restarts with its clock set back by {}",
+                node(*clock_node),
+                format_duration_ms(*by_ms)
+            )
         }
-        other => disk_or_members(other, names),
+        other => describe_disk_or_cluster_fault(other, names),
     }
 }
 
-fn disk_or_members(fault: &Fault, names: &Names) -> String {
-    let node = |id: &_| names.node(*id);
+fn describe_disk_or_cluster_fault(fault: &Fault, names: &ClusterNames) -> String {
+    let node = |id: &_| names.node_name(*id);
     match fault {
         Fault::FailedSync { node: id } => format!("an fsync fails on {}", node(id)),
         Fault::DiskFull { node: id } => format!("the disk of {} is full", node(id)),
         Fault::DiskError { node: id } => format!("all disk I/O fails on {}", node(id)),
         Fault::SlowDisk { node: id, by_ms } => {
-            format!("each disk operation on {} takes {} longer", node(id), duration(*by_ms))
+            format!("each disk operation on {} takes {} longer", node(id), format_duration_ms(*by_ms))
         }
         Fault::BitFlip { node: id } => {
             format!("{} loses power, and one bit of a session record flips on its disk", node(id))
         }
-        Fault::AddNode { region } => format!("a new node joins {}", names.region(*region)),
+        Fault::AddNode { region } => format!("a new node joins {}", names.region_name(*region)),
         Fault::RemoveNode { node: id } => format!("{} is removed permanently", node(id)),
         Fault::DrainNode { node: id } => {
             format!("{} is drained, then returned to service", node(id))
@@ -97,31 +118,36 @@ fn disk_or_members(fault: &Fault, names: &Names) -> String {
             format!("malformed and forged log entries arrive over {}'s link", node(id))
         }
         Fault::WrongKey { region } => {
-            format!("a node with the wrong cluster key tries to join {}", names.region(*region))
+            format!("a node with the wrong cluster key tries to join {}", names.region_name(*region))
         }
-        Fault::NodesMoved { nodes } => format!("nodes restart at new addresses ({})", names.nodes(nodes)),
+        Fault::NodesMoved { nodes } => {
+            format!("nodes restart at new addresses ({})", names.join_node_names(nodes))
+        }
         Fault::ZoneLoss { node: id } => format!("the availability zone of {} loses power", node(id)),
         Fault::OldSnapshot { node: id } => {
             format!("{} restarts from an old disk snapshot, including its Raft state", node(id))
         }
         Fault::Restore { region } => {
-            format!("a backup is taken in {}, then restored into the running cluster", names.region(*region))
+            format!(
+                "a backup is taken in {}, then restored into the running cluster",
+                names.region_name(*region)
+            )
         }
         Fault::RollingRestart => "all nodes restart, one at a time".to_owned(),
         Fault::Overload { region } => {
-            format!("{} is flooded with requests", names.region(*region))
+            format!("{} is flooded with requests", names.region_name(*region))
         }
         other => other.class().name().to_owned(),
     }
 }
 
-fn manner(cut: Cut) -> &'static str {
-    match cut {
-        Cut::Drop => "messages are dropped",
-        Cut::Hold => "messages are delayed until it heals",
+fn describe_partition_mode(mode: PartitionMode) -> &'static str {
+    match mode {
+        PartitionMode::Drop => "messages are dropped",
+        PartitionMode::Hold => "messages are delayed until it heals",
     }
 }
 
-fn percent(permille: u16) -> String {
+fn format_permille_as_percent(permille: u16) -> String {
     format!("{}%", f64::from(permille) / 10.0)
 }

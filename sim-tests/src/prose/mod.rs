@@ -1,25 +1,27 @@
 //! Formats plans, faults, requests and events as human-readable text.
 
-mod answer;
-mod call;
+mod event;
 mod fault;
-mod happening;
 mod message;
 mod names;
 mod plan;
+mod request;
+mod response;
 
-pub(crate) use answer::answer;
-pub(crate) use call::{action, call, consistency, durability, token};
-pub use fault::fault;
-pub use happening::happening;
-pub(crate) use happening::{happened, phase_name};
-pub use message::with_names;
-pub use names::Names;
-pub use plan::plan;
+pub use event::format_event_line;
+pub(crate) use event::{describe_event, phase_name};
+pub use fault::describe_fault;
+pub use message::substitute_node_names;
+pub use names::ClusterNames;
+pub use plan::describe_plan;
+pub(crate) use request::{
+    consistency_name, describe_action, describe_request, durability_name, token_choice_name,
+};
+pub(crate) use response::describe_result;
 
 /// Formats a duration in a suitable unit with at most one decimal, such as `12.5 s`, `3 min` or `6 h`.
 #[must_use]
-pub fn duration(ms: u64) -> String {
+pub fn format_duration_ms(ms: u64) -> String {
     let (unit_ms, unit) = match ms {
         0..1_000 => return format!("{ms} ms"),
         1_000..120_000 => (1_000, "s"),
@@ -34,7 +36,7 @@ pub fn duration(ms: u64) -> String {
 
 /// Formats a number with a singular or plural noun, such as `1 node` or `3 nodes`.
 #[must_use]
-pub fn count(number: impl Into<u64>, noun: &str) -> String {
+pub fn pluralize(number: impl Into<u64>, noun: &str) -> String {
     let number = number.into();
     let plural = if number == 1 { "" } else { "s" };
     format!("{number} {noun}{plural}")
@@ -42,8 +44,8 @@ pub fn count(number: impl Into<u64>, noun: &str) -> String {
 
 /// Returns a note that `runs` runs ended early because of deferred writes, or `None` if `runs` is zero.
 #[must_use]
-pub fn held_back(runs: u64) -> Option<String> {
-    let ended = count(runs, "run");
+pub fn ended_early_note(runs: u64) -> Option<String> {
+    let ended = pluralize(runs, "run");
     (runs > 0).then(|| format!("{ended} ended early because a clock fault caused writes to be deferred"))
 }
 
@@ -52,19 +54,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn durations_are_short() {
-        let written = [0, 999, 1_000, 12_500, 119_000, 120_000, 7_200_000].map(duration);
+    fn formats_durations_in_suitable_units() {
+        let written = [0, 999, 1_000, 12_500, 119_000, 120_000, 7_200_000].map(format_duration_ms);
         assert_eq!(written, ["0 ms", "999 ms", "1 s", "12.5 s", "119 s", "2 min", "2 h"]);
     }
 
     #[test]
-    fn runs_that_were_not_compared_are_told() {
-        assert_eq!(held_back(0), None);
-        assert!(held_back(2).unwrap().starts_with("2 runs ended early"));
+    fn notes_runs_that_ended_early() {
+        assert_eq!(ended_early_note(0), None);
+        assert!(ended_early_note(2).unwrap().starts_with("2 runs ended early"));
     }
 
     #[test]
-    fn one_has_no_plural() {
-        assert_eq!([count(0_u32, "call"), count(1_u32, "call")], ["0 calls", "1 call"]);
+    fn uses_singular_only_for_one() {
+        assert_eq!([pluralize(0_u32, "call"), pluralize(1_u32, "call")], ["0 calls", "1 call"]);
     }
 }

@@ -1,19 +1,19 @@
 //! Display names for the nodes and regions of a plan.
 
-use crate::plan::{NodeId, Shape};
+use crate::plan::{ClusterShape, NodeId};
 
 /// The display names of a cluster's nodes and regions. The second node of region `eu` is `eu-2`. A node that
 /// a fault adds is known by its number, such as `node 9`.
 #[derive(Clone, Debug)]
-pub struct Names {
+pub struct ClusterNames {
     nodes: Vec<String>,
     regions: Vec<String>,
 }
 
-impl Names {
+impl ClusterNames {
     /// Derives the node and region names from a cluster's shape.
     #[must_use]
-    pub fn new(shape: &Shape) -> Self {
+    pub fn new(shape: &ClusterShape) -> Self {
         let numbered =
             |name: &str, nodes: u16| (1..=nodes).map(|number| format!("{name}-{number}")).collect();
         let nodes =
@@ -26,19 +26,19 @@ impl Names {
 
     /// Returns a node's name, or `node N` if the node is not one of the initial nodes.
     #[must_use]
-    pub fn node(&self, id: NodeId) -> String {
+    pub fn node_name(&self, id: NodeId) -> String {
         self.nodes.get(usize::from(id.0)).cloned().unwrap_or_else(|| id.to_string())
     }
 
     /// Returns the names of the given nodes, separated by commas.
     #[must_use]
-    pub fn nodes(&self, ids: &[NodeId]) -> String {
-        ids.iter().map(|id| self.node(*id)).collect::<Vec<_>>().join(", ")
+    pub fn join_node_names(&self, ids: &[NodeId]) -> String {
+        ids.iter().map(|id| self.node_name(*id)).collect::<Vec<_>>().join(", ")
     }
 
     /// Returns a region's name, or `region N` if the index is out of range.
     #[must_use]
-    pub fn region(&self, index: impl Into<usize>) -> String {
+    pub fn region_name(&self, index: impl Into<usize>) -> String {
         let index = index.into();
         self.regions.get(index).cloned().unwrap_or_else(|| format!("region {index}"))
     }
@@ -46,15 +46,15 @@ impl Names {
     /// Returns the ID of the node that is called `name`.
     #[must_use]
     pub fn find_node(&self, name: &str) -> Option<NodeId> {
-        let place = self.nodes.iter().position(|node| node == name)?;
-        u16::try_from(place).ok().map(NodeId)
+        let index = self.nodes.iter().position(|node| node == name)?;
+        u16::try_from(index).ok().map(NodeId)
     }
 
     /// Returns the index of the region that is called `name`.
     #[must_use]
     pub fn find_region(&self, name: &str) -> Option<u16> {
-        let place = self.regions.iter().position(|region| region == name)?;
-        u16::try_from(place).ok()
+        let index = self.regions.iter().position(|region| region == name)?;
+        u16::try_from(index).ok()
     }
 
     /// Returns the names of all initial nodes, ordered by node ID.

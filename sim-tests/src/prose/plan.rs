@@ -2,88 +2,94 @@
 
 use std::collections::BTreeMap;
 
-use super::{Names, count, duration, fault};
-use crate::plan::{Action, Latency, Level, Plan, PlannedFault, Shape};
+use super::{ClusterNames, describe_fault, format_duration_ms, pluralize};
+use crate::plan::{Action, ClusterShape, LatencyRange, Level, Plan, PlannedFault};
 
 /// Describes a plan as lines of text: its seed, cluster, latencies, workload and fault schedule.
 #[must_use]
-pub fn plan(plan: &Plan) -> Vec<String> {
-    let names = Names::new(&plan.shape);
-    let mut lines = vec![origin(plan), cluster(&plan.shape), links(&plan.shape), work(plan)];
+pub fn describe_plan(plan: &Plan) -> Vec<String> {
+    let names = ClusterNames::new(&plan.shape);
+    let mut lines = vec![
+        describe_plan_source(plan),
+        describe_cluster(&plan.shape),
+        describe_latencies(&plan.shape),
+        describe_workload(plan),
+    ];
     if plan.faults.is_empty() {
         lines.push("Faults: none.".to_owned());
     } else {
         let faults = plan.faults.len() as u64;
-        lines.push(format!("Schedule of {} (start time and duration):", count(faults, "fault")));
-        lines.extend(plan.faults.iter().map(|planned| line(planned, &names)));
+        lines.push(format!("Schedule of {} (start time and duration):", pluralize(faults, "fault")));
+        lines.extend(plan.faults.iter().map(|planned| fault_schedule_line(planned, &names)));
     }
     lines.push(format!(
         "After all faults end, the replicas must converge within {}.",
-        duration(plan.converge_ms_max)
+        format_duration_ms(plan.converge_ms_max)
     ));
     lines
 }
 
-fn origin(plan: &Plan) -> String {
+fn describe_plan_source(plan: &Plan) -> String {
     let level = match plan.level {
         Level::Core => "core level",
         Level::Full => "full level",
     };
-    let from = match &plan.scenario {
+    let source = match &plan.scenario {
         Some(name) => format!("scenario {name}"),
         None => "random plan".to_owned(),
     };
-    format!("Seed {}, {level}, {from}, plan version {}.", plan.seed, plan.version)
+    format!("Seed {}, {level}, {source}, plan version {}.", plan.seed, plan.version)
 }
 
-fn cluster(shape: &Shape) -> String {
+fn describe_cluster(shape: &ClusterShape) -> String {
     let regions: Vec<String> = shape
         .regions
         .iter()
-        .map(|region| format!("{} ({})", region.name, count(region.nodes, "node")))
+        .map(|region| format!("{} ({})", region.name, pluralize(region.nodes, "node")))
         .collect();
     format!(
         "Cluster: {}; {} per region, {}; idle timeout {}, absolute timeout {}.",
         regions.join(", "),
-        count(shape.replicas_per_region, "replica"),
-        count(shape.partition_count, "partition"),
-        duration(shape.idle_timeout_ms),
-        duration(shape.absolute_timeout_ms),
+        pluralize(shape.replicas_per_region, "replica"),
+        pluralize(shape.partition_count, "partition"),
+        format_duration_ms(shape.idle_timeout_ms),
+        format_duration_ms(shape.absolute_timeout_ms),
     )
 }
 
-fn links(shape: &Shape) -> String {
+fn describe_latencies(shape: &ClusterShape) -> String {
     format!(
         "Latency: {} within a region, {} between regions, {} per fsync.",
-        latency(shape.lan),
-        latency(shape.wan),
-        latency(shape.sync_us)
+        format_latency_range(shape.lan),
+        format_latency_range(shape.wan),
+        format_latency_range(shape.sync_us)
     )
 }
 
-fn latency(latency: Latency) -> String {
+fn format_latency_range(latency: LatencyRange) -> String {
     let ms = |us: u64| us as f64 / 1_000.0;
     format!("{} to {} ms", ms(latency.us_min), ms(latency.us_max))
 }
 
-fn work(plan: &Plan) -> String {
+fn describe_workload(plan: &Plan) -> String {
     let mut by_kind: BTreeMap<&str, u64> = BTreeMap::new();
-    for call in &plan.operations {
-        *by_kind.entry(kind(call.action)).or_default() += 1;
+    for operation in &plan.operations {
+        *by_kind.entry(action_name(operation.action)).or_default() += 1;
     }
-    let kinds: Vec<String> = by_kind.iter().map(|(kind, calls)| format!("{calls} {kind}")).collect();
+    let kinds: Vec<String> =
+        by_kind.iter().map(|(kind, request_count)| format!("{request_count} {kind}")).collect();
     let listed = if kinds.is_empty() { String::new() } else { format!(": {}", kinds.join(", ")) };
     format!(
         "Workload: {} from {} on {} over {}{listed}.",
-        count(plan.operations.len() as u64, "request"),
-        count(plan.shape.clients, "client"),
-        count(plan.shape.sessions, "session"),
-        duration(plan.chaos_ms),
+        pluralize(plan.operations.len() as u64, "request"),
+        pluralize(plan.shape.clients, "client"),
+        pluralize(plan.shape.sessions, "session"),
+        format_duration_ms(plan.chaos_ms),
     )
 }
 
 /// Returns the name of an action, without its parameters.
-fn kind(action: Action) -> &'static str {
+fn action_name(action: Action) -> &'static str {
     match action {
         Action::Create => "create",
         Action::Set { .. } => "set",
@@ -101,11 +107,11 @@ fn kind(action: Action) -> &'static str {
     }
 }
 
-fn line(planned: &PlannedFault, names: &Names) -> String {
+fn fault_schedule_line(planned: &PlannedFault, names: &ClusterNames) -> String {
     format!(
         "  {:>7}  for {:>7}: {}",
-        duration(planned.at_ms),
-        duration(planned.lasts_ms),
-        fault(&planned.fault, names)
+        format_duration_ms(planned.at_ms),
+        format_duration_ms(planned.lasts_ms),
+        describe_fault(&planned.fault, names)
     )
 }

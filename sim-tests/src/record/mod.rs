@@ -3,39 +3,39 @@
 //! Each event is added to the trace hash and immediately checked against the invariants. The events
 //! themselves are kept only on request.
 
-mod happening;
+mod event;
 mod redis;
-mod tale;
+mod shared;
 
-pub use happening::{
-    Answer, Content, Counts, FeedEvent, Happening, IdName, LOST_RECORD, LostDisk, NodeState, Outcome, Phase,
-    Refusal, RegionFreshness, Sample, Shown, Violation,
+pub use event::{
+    DiskLoss, FeedEvent, IdVersion, LOST_RECORD_HASH, NodeSample, NodeState, ObservedContent, ObservedState,
+    Phase, RegionFreshness, Rejection, RequestCounts, RequestResult, RunEvent, RunOutcome, Violation,
 };
 pub use redis::{RedisCounts, RedisReply, RedisRequest};
 
-pub(crate) use tale::Tale;
+pub(crate) use shared::SharedRecorder;
 
 use std::hash::Hash;
 
 use xxhash_rust::xxh3::Xxh3;
 
-use crate::invariants::Judges;
+use crate::invariants::InvariantChecker;
 use crate::plan::Plan;
 
 /// The true time at the start of every run, in milliseconds since the Unix epoch (2026-01-01T00:00:00Z). It
 /// makes timestamps and deadlines look realistic.
-pub const EPOCH_MS: u64 = 1_767_225_600_000;
+pub const START_UNIX_MS: u64 = 1_767_225_600_000;
 
 /// Hashes and checks the events of one run.
 ///
 /// Both simulation levels use this recorder, so they share the same oracle and invariants.
 pub struct Recorder {
-    trace: Xxh3,
-    judges: Judges,
-    timeline: Option<Vec<(u64, Happening)>>,
-    happenings: u64,
-    faults_begun: u64,
-    is_held_back: bool,
+    trace_hasher: Xxh3,
+    checker: InvariantChecker,
+    timeline: Option<Vec<(u64, RunEvent)>>,
+    event_count: u64,
+    faults_started: u64,
+    has_deferred_writes: bool,
     violation: Option<Violation>,
 }
 
@@ -43,14 +43,14 @@ impl Recorder {
     /// Creates a recorder for one run. If `keep_timeline` is true, it also keeps every event, for use in a
     /// report.
     #[must_use]
-    pub fn new(plan: &Plan, keep: bool) -> Self {
+    pub fn new(plan: &Plan, keep_timeline: bool) -> Self {
         Self {
-            trace: Xxh3::new(),
-            judges: Judges::all(plan),
-            timeline: keep.then(Vec::new),
-            happenings: 0,
-            faults_begun: 0,
-            is_held_back: false,
+            trace_hasher: Xxh3::new(),
+            checker: InvariantChecker::new(plan),
+            timeline: keep_timeline.then(Vec::new),
+            event_count: 0,
+            faults_started: 0,
+            has_deferred_writes: false,
             violation: None,
         }
     }
@@ -58,16 +58,16 @@ impl Recorder {
     /// Records an event that occurred `at_us` microseconds of true time after the start of the run.
     ///
     /// Returns false once an invariant has been violated, in which case the run can stop.
-    pub fn record(&mut self, at_us: u64, happening: Happening) -> bool {
-        (at_us, &happening).hash(&mut self.trace);
-        self.happenings += 1;
-        self.faults_begun += u64::from(matches!(happening, Happening::FaultBegan { .. }));
-        self.is_held_back |= happening == Happening::HeldBack;
+    pub fn record(&mut self, at_us: u64, event: RunEvent) -> bool {
+        (at_us, &event).hash(&mut self.trace_hasher);
+        self.event_count += 1;
+        self.faults_started += u64::from(matches!(event, RunEvent::FaultStarted { .. }));
+        self.has_deferred_writes |= event == RunEvent::WritesDeferred;
         if self.violation.is_none() {
-            self.violation = self.judges.judge(at_us, &happening).err();
+            self.violation = self.checker.check_event(at_us, &event).err();
         }
         if let Some(timeline) = &mut self.timeline {
-            timeline.push((at_us, happening));
+            timeline.push((at_us, event));
         }
         self.violation.is_none()
     }
@@ -75,32 +75,32 @@ impl Recorder {
     /// Adds a low-level detail, such as a sent message or a random number, to the trace hash. The detail is
     /// not checked against the invariants.
     pub fn trace(&mut self, at_us: u64, detail: &impl Hash) {
-        (at_us, detail).hash(&mut self.trace);
+        (at_us, detail).hash(&mut self.trace_hasher);
     }
 
     /// Returns whether an invariant has been violated.
     #[must_use]
-    pub fn is_broken(&self) -> bool {
+    pub fn has_violation(&self) -> bool {
         self.violation.is_some()
     }
 
     /// Runs the end-of-run checks and returns the outcome. `simulated_us` is the run's duration in simulated
     /// time.
     #[must_use]
-    pub fn finish(mut self, simulated_us: u64) -> Outcome {
+    pub fn finish(mut self, simulated_us: u64) -> RunOutcome {
         if self.violation.is_none() {
-            self.violation = self.judges.finish(simulated_us).err();
+            self.violation = self.checker.finish(simulated_us).err();
         }
-        Outcome {
+        RunOutcome {
             violation: self.violation,
-            is_held_back: self.is_held_back,
-            trace_hash: self.trace.digest128(),
-            happenings: self.happenings,
+            has_deferred_writes: self.has_deferred_writes,
+            trace_hash: self.trace_hasher.digest128(),
+            event_count: self.event_count,
             simulated_us,
-            counts: self.judges.counts(),
-            redis: self.judges.redis_counts(),
-            faults_begun: self.faults_begun,
-            faults: self.judges.faults(),
+            counts: self.checker.request_counts(),
+            redis: self.checker.redis_counts(),
+            faults_started: self.faults_started,
+            faults: self.checker.fault_coverage(),
             timeline: self.timeline.unwrap_or_default(),
         }
     }
@@ -108,6 +108,6 @@ impl Recorder {
 
 impl std::fmt::Debug for Recorder {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Recorder").field("happenings", &self.happenings).finish_non_exhaustive()
+        f.debug_struct("Recorder").field("happenings", &self.event_count).finish_non_exhaustive()
     }
 }

@@ -46,19 +46,19 @@ pub struct RedisCounts {
     pub acknowledged: u64,
     /// The number of acknowledged requests that ran while their region had to behave like a single Redis
     /// server.
-    pub strict: u64,
+    pub non_exempt: u64,
     /// The number of requests with an unknown outcome.
     pub unknown: u64,
     /// The fault classes that were active for the whole duration of at least one acknowledged write.
-    pub acknowledged_under: BTreeSet<FaultClass>,
+    pub faults_during_writes: BTreeSet<FaultClass>,
 }
 
 impl RedisCounts {
     /// Adds the counts of another run.
     pub fn add(&mut self, other: &Self) {
         self.acknowledged += other.acknowledged;
-        self.strict += other.strict;
+        self.non_exempt += other.non_exempt;
         self.unknown += other.unknown;
-        self.acknowledged_under.extend(&other.acknowledged_under);
+        self.faults_during_writes.extend(&other.faults_during_writes);
     }
 }

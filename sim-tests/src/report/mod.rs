@@ -2,35 +2,35 @@
 //! digests, and also lists the faults and requests as text.
 
 mod axis;
-mod calls;
 mod canvas;
-mod digest_strip;
-mod digests;
+mod display_text;
+mod divergence;
+mod divergence_chart;
+mod drill_summary;
 mod escape;
+mod fault_target;
 mod faults;
-mod head;
-mod heading;
-mod last;
+mod header;
+mod last_events;
 mod links;
-mod named;
 mod node_marks;
+mod node_regions;
 mod nodes;
-mod operations;
-mod places;
-mod table;
-mod target;
+mod request_lanes;
+mod request_table;
+mod requests;
 #[cfg(test)]
 mod tests;
 mod time;
 mod timeline;
-mod words;
+mod violation_subjects;
 
-pub use heading::DrillStory;
+pub use drill_summary::DrillSummary;
 
 use crate::drill::is_probe_client;
 use crate::plan::Plan;
-use crate::prose::Names;
-use crate::record::Outcome;
+use crate::prose::ClusterNames;
+use crate::record::RunOutcome;
 
 const STYLE: &str = include_str!("style.css");
 const SCRIPT: &str = include_str!("script.js");
@@ -41,44 +41,54 @@ const SCRIPT: &str = include_str!("script.js");
 /// The same outcome always produces the same bytes. If the run did not keep its timeline, the page shows only
 /// the verdict and the plan. Long runs are downsampled to keep the page below 2 MB.
 #[must_use]
-pub fn page(plan: &Plan, outcome: &Outcome, replay: &str) -> String {
-    whole(plan, outcome, replay, None)
+pub fn render_page(plan: &Plan, outcome: &RunOutcome, replay: &str) -> String {
+    render_document(plan, outcome, replay, None)
 }
 
 /// Renders one run of a drill, together with the verdict of all its runs. Times count from the start of the
 /// workload, as they do in the drill file.
 #[must_use]
-pub fn drill_page(plan: &Plan, outcome: &Outcome, replay: &str, drill: &DrillStory<'_>) -> String {
-    whole(plan, &heading::since_users_began(outcome), replay, Some(drill))
+pub fn render_drill_page(
+    plan: &Plan,
+    outcome: &RunOutcome,
+    replay: &str,
+    drill: &DrillSummary<'_>,
+) -> String {
+    render_document(plan, &drill_summary::rebase_to_workload_start(outcome), replay, Some(drill))
 }
 
-fn whole(plan: &Plan, outcome: &Outcome, replay: &str, drill: Option<&DrillStory<'_>>) -> String {
-    let names = Names::new(&plan.shape);
-    let places = places::Places::new(plan, outcome);
-    let named = named::Named::new(outcome);
-    let faults = faults::collect(plan, outcome);
-    let mut calls = calls::collect(plan, outcome);
+fn render_document(
+    plan: &Plan,
+    outcome: &RunOutcome,
+    replay: &str,
+    drill: Option<&DrillSummary<'_>>,
+) -> String {
+    let names = ClusterNames::new(&plan.shape);
+    let places = node_regions::NodeRegions::new(plan, outcome);
+    let named = violation_subjects::ViolationSubjects::new(outcome);
+    let faults = faults::collect_histories(plan, outcome);
+    let mut calls = requests::collect_requests(plan, outcome);
     // Logout probes far outnumber the users' requests. They are drawn only if they may explain a violation.
     if drill.is_some() && outcome.violation.is_none() {
         calls.retain(|call| call.planned.is_none_or(|planned| !is_probe_client(&plan.shape, planned.client)));
     }
-    let parts = timeline::Parts {
+    let parts = timeline::TimelineInput {
         plan,
         outcome,
         names: &names,
-        places: &places,
-        named: &named,
+        node_regions: &places,
+        violation_subjects: &named,
         faults: &faults,
-        calls: &calls,
+        requests: &calls,
     };
-    let (name, over) = heading::names(plan, drill);
-    let title = head::title(&name, plan, outcome);
-    let mut head = head::section(&name, &over, plan, &names, outcome, &calls, replay);
-    head.push_str(&drill.map(DrillStory::section).unwrap_or_default());
-    let timeline = timeline::section(&parts);
-    let last = last::section(plan, &names, outcome, &named);
-    let faults = faults::section(&names, outcome, &faults);
-    let table = table::section(plan, &names, &calls, &named);
+    let (name, kicker) = drill_summary::heading_and_kicker(plan, drill);
+    let title = header::page_title(&name, plan, outcome);
+    let mut head = header::render_header(&name, &kicker, plan, &names, outcome, &calls, replay);
+    head.push_str(&drill.map(DrillSummary::render_section).unwrap_or_default());
+    let timeline = timeline::render_section(&parts);
+    let last = last_events::render_section(plan, &names, outcome, &named);
+    let faults = faults::render_section(&names, outcome, &faults);
+    let table = request_table::render_section(plan, &names, &calls, &named);
     format!(
         "<!DOCTYPE html>\n<html lang=\"en\">\n<head>\n<meta charset=\"utf-8\"/>\n\
          <meta name=\"viewport\" content=\"width=device-width, initial-scale=1\"/>\n\

@@ -3,21 +3,21 @@
 //! The peer addresses on every node's disk are then out of date. The nodes must find each other through the
 //! seed nodes, whose new addresses are in the configuration files.
 
-use super::story::Story;
-use super::{Scenario, Scene};
+use super::plan_builder::PlanBuilder;
+use super::{PlanSource, Scenario};
 use crate::plan::{Fault, Level, Plan};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "all-nodes-move",
-    sentence: "All nodes restart at new addresses. They must find each other through the seed nodes (use \
+    description: "All nodes restart at new addresses. They must find each other through the seed nodes (use \
                --level full).",
-    scene: Scene::Drawn(plan),
+    source: PlanSource::Generated(build_plan),
 };
 
-fn plan(seed: u64, level: Level) -> Plan {
-    let mut story = Story::new(SCENARIO.name, seed, level);
-    let nodes = story.nodes_shuffled();
-    story.users_work_throughout();
-    story.between_s(15..25).for_s(3..15).goes_wrong(Fault::NodesMoved { nodes });
-    story.told()
+fn build_plan(seed: u64, level: Level) -> Plan {
+    let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
+    let nodes = builder.shuffled_nodes();
+    builder.add_background_workload();
+    builder.at_random_s(15..25).for_random_s(3..15).inject_fault(Fault::NodesMoved { nodes });
+    builder.build()
 }

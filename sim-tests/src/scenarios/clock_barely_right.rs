@@ -5,27 +5,30 @@
 //! well within the limit. However, a clock that stays just within the limit is valid, so its node must not be
 //! excluded permanently.
 
-use super::story::Story;
-use super::{Scenario, Scene};
+use super::plan_builder::PlanBuilder;
+use super::{PlanSource, Scenario};
 use crate::plan::{Fault, Level, NodeId, Plan};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "clock-barely-right",
-    sentence: "A wrong clock returns to just within the permitted offset. The node must trust it again.",
-    scene: Scene::Drawn(plan),
+    description: "A wrong clock returns to just within the permitted offset. The node must trust it again.",
+    source: PlanSource::Generated(build_plan),
 };
 
 /// How far the node's clock is ahead of the other clocks. The permitted offset is 500 ms.
-const AHEAD_MS: i64 = 460;
+const CLOCK_AHEAD_MS: i64 = 460;
 
-fn plan(seed: u64, level: Level) -> Plan {
-    let mut story = Story::new(SCENARIO.name, seed, level);
-    let node = story.any_node();
-    for (place, offset_ms) in story.settings().clock_offsets_ms.iter_mut().enumerate() {
-        *offset_ms = if NodeId(place as u16) == node { AHEAD_MS / 2 } else { -AHEAD_MS / 2 };
+fn build_plan(seed: u64, level: Level) -> Plan {
+    let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
+    let node = builder.random_node();
+    for (index, offset_ms) in builder.shape_mut().clock_offsets_ms.iter_mut().enumerate() {
+        *offset_ms = if NodeId(index as u16) == node { CLOCK_AHEAD_MS / 2 } else { -CLOCK_AHEAD_MS / 2 };
     }
-    let seconds_ahead = story.draw(2..60) as i64;
-    story.users_work_throughout();
-    story.between_s(8..12).for_s(10..20).goes_wrong(Fault::ClockStep { node, by_ms: seconds_ahead * 1_000 });
-    story.told()
+    let seconds_ahead = builder.random_in_range(2..60) as i64;
+    builder.add_background_workload();
+    builder
+        .at_random_s(8..12)
+        .for_random_s(10..20)
+        .inject_fault(Fault::ClockStep { node, by_ms: seconds_ahead * 1_000 });
+    builder.build()
 }

@@ -5,48 +5,58 @@
 //! detects when users read their sessions. No peer can repair the record. The node must not wait for a
 //! repair, because its peers have already deleted the record.
 
-use super::story::Story;
-use super::{Scenario, Scene};
+use super::plan_builder::PlanBuilder;
+use super::{PlanSource, Scenario};
 use crate::plan::{Action, Consistency, Fault, Level, Plan};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "damaged-when-all-others-dropped-it",
-    sentence: "A record is corrupted after all other replicas have deleted it. The node must not wait for a \
+    description: "A record is corrupted after all other replicas have deleted it. The node must not wait for a \
                repair.",
-    scene: Scene::Drawn(plan),
+    source: PlanSource::Generated(build_plan),
 };
 
-const LIFE_MS: u64 = 20_000;
-const SESSIONS: usize = 12;
-const BACK_MS: u64 = 30_000;
-const FLIPPED_MS: u64 = 36_000;
-const READ_MS: u64 = 46_000;
-const HEALED_MS: u64 = 50_000;
+const SESSION_LIFETIME_MS: u64 = 20_000;
+const SESSION_COUNT: usize = 12;
+const RESTART_AT_MS: u64 = 30_000;
+const BIT_FLIP_AT_MS: u64 = 36_000;
+const READS_START_MS: u64 = 46_000;
+const PARTITION_END_MS: u64 = 50_000;
 
 /// The number of reads of each session, which is enough to reach every replica in the region.
-const READS: u64 = 4;
+const READS_PER_SESSION: u64 = 4;
 
-fn plan(seed: u64, level: Level) -> Plan {
-    let mut story = Story::new(SCENARIO.name, seed, level);
-    let settings = story.settings();
-    settings.absolute_timeout_ms = LIFE_MS;
+fn build_plan(seed: u64, level: Level) -> Plan {
+    let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
+    let settings = builder.shape_mut();
+    settings.absolute_timeout_ms = SESSION_LIFETIME_MS;
     settings.removal_margin_ms = 500;
     settings.sweep_interval_ms = 1_000;
-    let node = story.any_node();
-    let there = story.region_of(node);
-    for _ in 0..SESSIONS {
-        let region = story.any_region();
-        let (session, user) = (story.session_of(region), story.any_client_of(region));
-        let at_ms = story.draw(4_000..8_000);
-        story.at_ms(at_ms).client_calls(user, session, Action::Set { field: 0 });
-        for read in 0..READS {
-            let late = story.any_client_of(there);
-            story.at_ms(READ_MS + 200 * read).client_asks(late, session, Action::Read, Consistency::LocalOne);
+    let node = builder.random_node();
+    let node_region = builder.region_of(node);
+    for _ in 0..SESSION_COUNT {
+        let region = builder.random_region();
+        let session = builder.create_session_in(region);
+        let user = builder.random_client_in(region);
+        let at_ms = builder.random_in_range(4_000..8_000);
+        builder.at_ms(at_ms).send_with_own_token(user, session, Action::Set { field: 0 });
+        for read in 0..READS_PER_SESSION {
+            let reader = builder.random_client_in(node_region);
+            builder.at_ms(READS_START_MS + 200 * read).send_with_consistency(
+                reader,
+                session,
+                Action::Read,
+                Consistency::LocalOne,
+            );
         }
     }
-    story.between_s(12..16).until_ms(BACK_MS).goes_wrong(Fault::PowerLoss { node, torn: false });
-    let (left, cut) = (vec![node], story.any_cut());
-    story.at_ms(BACK_MS - 1_000).until_ms(HEALED_MS).goes_wrong(Fault::Partition { left, cut });
-    story.at_ms(FLIPPED_MS).goes_wrong(Fault::BitFlip { node });
-    story.told()
+    builder.at_random_s(12..16).until_ms(RESTART_AT_MS).inject_fault(Fault::PowerLoss { node, torn: false });
+    let left = vec![node];
+    let partition_mode = builder.random_partition_mode();
+    builder
+        .at_ms(RESTART_AT_MS - 1_000)
+        .until_ms(PARTITION_END_MS)
+        .inject_fault(Fault::Partition { left, cut: partition_mode });
+    builder.at_ms(BIT_FLIP_AT_MS).inject_fault(Fault::BitFlip { node });
+    builder.build()
 }

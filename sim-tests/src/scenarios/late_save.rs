@@ -4,27 +4,31 @@
 //! all regions repeat that race many times, while regions are occasionally partitioned. No session may be
 //! resurrected in any region.
 
-use super::story::Story;
-use super::{Scenario, Scene};
+use super::plan_builder::PlanBuilder;
+use super::{PlanSource, Scenario};
 use crate::plan::{Fault, Level, Plan};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "late-save",
-    sentence: "Redis clients save sessions that were just logged out. No session may be resurrected.",
-    scene: Scene::Drawn(plan),
+    description: "Redis clients save sessions that were just logged out. No session may be resurrected.",
+    source: PlanSource::Generated(build_plan),
 };
 
-const BROWSERS: u16 = 2;
-const CUTS: u64 = 3;
+const BROWSERS_PER_REGION: u16 = 2;
+const NETWORK_PARTITION_COUNT: u64 = 3;
 
-fn plan(seed: u64, level: Level) -> Plan {
-    let mut story = Story::new(SCENARIO.name, seed, level);
-    story.settings().redis_browsers = BROWSERS;
-    story.users_work_throughout();
-    for number in 0..CUTS {
+fn build_plan(seed: u64, level: Level) -> Plan {
+    let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
+    builder.shape_mut().redis_browsers = BROWSERS_PER_REGION;
+    builder.add_background_workload();
+    for number in 0..NETWORK_PARTITION_COUNT {
         let begin_ms = 12_000 + number * 15_000;
-        let (region, cut) = (story.any_region(), story.any_cut());
-        story.at_ms(begin_ms).until_ms(begin_ms + 3_000).goes_wrong(Fault::RegionCut { region, cut });
+        let region = builder.random_region();
+        let partition_mode = builder.random_partition_mode();
+        builder
+            .at_ms(begin_ms)
+            .until_ms(begin_ms + 3_000)
+            .inject_fault(Fault::RegionCut { region, cut: partition_mode });
     }
-    story.told()
+    builder.build()
 }

@@ -4,36 +4,41 @@
 //! logs in, which rotates the ID without a grace period, so that a stolen ID cannot access the logged-in
 //! session. The original ID must then be rejected too, although its grace period has not ended.
 
-use super::story::Story;
-use super::{Scenario, Scene};
+use super::plan_builder::PlanBuilder;
+use super::{PlanSource, Scenario};
 use crate::plan::{Action, Fault, Level, Plan};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "login-after-a-rotation",
-    sentence: "Users log in while earlier session IDs are in their grace period. Those IDs must then be \
+    description: "Users log in while earlier session IDs are in their grace period. Those IDs must then be \
                rejected.",
-    scene: Scene::Drawn(plan),
+    source: PlanSource::Generated(build_plan),
 };
 
-const USERS: u64 = 12;
+const USER_COUNT: u64 = 12;
 const GRACE_MS: u32 = 30_000;
 
-fn plan(seed: u64, level: Level) -> Plan {
-    let mut story = Story::new(SCENARIO.name, seed, level);
-    story.users_work_throughout();
-    let (region, cut) = (story.any_region(), story.any_cut());
-    story.between_s(20..25).for_s(5..15).goes_wrong(Fault::RegionCut { region, cut });
-    for _ in 0..USERS {
-        let region = story.any_region();
-        let (user, session) = (story.any_client_of(region), story.session_of(region));
-        let login_ms = story.draw(8_000..50_000);
-        let routine_ms = login_ms - story.draw(500..3_000);
-        story.at_ms(routine_ms).client_calls(user, session, Action::Rotate { grace_ms: GRACE_MS });
-        story.at_ms(login_ms).client_calls(user, session, Action::Rotate { grace_ms: 0 });
+fn build_plan(seed: u64, level: Level) -> Plan {
+    let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
+    builder.add_background_workload();
+    let region = builder.random_region();
+    let partition_mode = builder.random_partition_mode();
+    builder
+        .at_random_s(20..25)
+        .for_random_s(5..15)
+        .inject_fault(Fault::RegionCut { region, cut: partition_mode });
+    for _ in 0..USER_COUNT {
+        let region = builder.random_region();
+        let user = builder.random_client_in(region);
+        let session = builder.create_session_in(region);
+        let login_ms = builder.random_in_range(8_000..50_000);
+        let routine_ms = login_ms - builder.random_in_range(500..3_000);
+        builder.at_ms(routine_ms).send_with_own_token(user, session, Action::Rotate { grace_ms: GRACE_MS });
+        builder.at_ms(login_ms).send_with_own_token(user, session, Action::Rotate { grace_ms: 0 });
         for action in [Action::Read, Action::Touch, Action::Set { field: 1 }] {
-            let later_ms = login_ms + story.draw(500..8_000);
-            story.at_ms(later_ms).client_shows_first_id(user, session, action);
+            let later_ms = login_ms + builder.random_in_range(500..8_000);
+            builder.at_ms(later_ms).send_with_original_id(user, session, action);
         }
     }
-    story.told()
+    builder.build()
 }

@@ -4,39 +4,48 @@
 //! the same principal logs in to a session that the first region has never seen. After the partition heals,
 //! no session may be live whose login had not seen the logout.
 
-use super::story::Story;
-use super::{Scenario, Scene};
+use super::plan_builder::PlanBuilder;
+use super::{PlanSource, Scenario};
 use crate::plan::{Action, Fault, Level, Plan};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "login-against-log-out-everywhere",
-    sentence: "A login in a partitioned region races with a global logout in another region. The logout must \
+    description: "A login in a partitioned region races with a global logout in another region. The logout must \
                win.",
-    scene: Scene::Drawn(plan),
+    source: PlanSource::Generated(build_plan),
 };
 
-const RACES: u64 = 4;
+const RACE_COUNT: u64 = 4;
 
-fn plan(seed: u64, level: Level) -> Plan {
-    let mut story = Story::new(SCENARIO.name, seed, level);
-    let (here, cut) = (story.any_region(), story.any_cut());
-    let there = story.another_region(here);
-    story.users_work_throughout();
-    story.between_s(8..10).for_s(25..35).goes_wrong(Fault::RegionCut { region: here, cut });
-    for race in 0..RACES {
+fn build_plan(seed: u64, level: Level) -> Plan {
+    let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
+    let isolated_region = builder.random_region();
+    let partition_mode = builder.random_partition_mode();
+    let remote_region = builder.random_other_region(isolated_region);
+    builder.add_background_workload();
+    builder
+        .at_random_s(8..10)
+        .for_random_s(25..35)
+        .inject_fault(Fault::RegionCut { region: isolated_region, cut: partition_mode });
+    for race in 0..RACE_COUNT {
         // The background workload never logs in as these principals.
         let principal = 100 + race as u8;
-        let session = story.session_of(there);
-        let (leaver, user) = (story.any_client_of(here), story.any_client_of(there));
-        let end_ms = story.draw(12_000 + race * 4_000..14_000 + race * 4_000);
-        story.at_ms(end_ms - 1_000).client_calls(user, session, Action::Login { principal });
-        let known = story.session_of(here);
-        story.at_ms(end_ms).client_calls(leaver, known, Action::LogOutEverywhere { principal });
+        let session = builder.create_session_in(remote_region);
+        let logout_client = builder.random_client_in(isolated_region);
+        let user = builder.random_client_in(remote_region);
+        let logout_ms = builder.random_in_range(12_000 + race * 4_000..14_000 + race * 4_000);
+        builder.at_ms(logout_ms - 1_000).send_with_own_token(user, session, Action::Login { principal });
+        let logout_session = builder.create_session_in(isolated_region);
+        builder.at_ms(logout_ms).send_with_own_token(
+            logout_client,
+            logout_session,
+            Action::LogOutEverywhere { principal },
+        );
         for _ in 0..3 {
-            let later_ms = story.draw(end_ms + 100..end_ms + 30_000);
-            story.at_ms(later_ms).client_calls(user, session, Action::Touch);
+            let later_ms = builder.random_in_range(logout_ms + 100..logout_ms + 30_000);
+            builder.at_ms(later_ms).send_with_own_token(user, session, Action::Touch);
         }
-        story.between_s(56..60).client_calls(user, session, Action::Read);
+        builder.at_random_s(56..60).send_with_own_token(user, session, Action::Read);
     }
-    story.told()
+    builder.build()
 }

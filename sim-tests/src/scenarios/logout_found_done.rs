@@ -5,41 +5,57 @@
 //! the replica that serves the read. The client then repeats the logout at that replica, which returns a
 //! receipt for the first logout. The receipt must not count any replica that has not applied the logout.
 
-use super::story::Story;
-use super::{Scenario, Scene};
+use super::plan_builder::PlanBuilder;
+use super::{PlanSource, Scenario};
 use crate::plan::{Action, Consistency, Level, Plan};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "logout-found-done",
-    sentence: "A logout is repeated at a replica that learned of it by read repair. The receipt must count \
+    description: "A logout is repeated at a replica that learned of it by read repair. The receipt must count \
                only replicas that have applied it.",
-    scene: Scene::Drawn(plan),
+    source: PlanSource::Generated(build_plan),
 };
 
 const ROUNDS: u64 = 12;
 
 /// The number of reads between the read repair and the repeated logout. Requests go to a region's three
 /// replicas in turn, so the logout then reaches the repaired replica.
-const READS_BETWEEN: u64 = 2;
+const READS_BEFORE_SECOND_LOGOUT: u64 = 2;
 
-fn plan(seed: u64, level: Level) -> Plan {
-    let mut story = Story::new(SCENARIO.name, seed, level);
+fn build_plan(seed: u64, level: Level) -> Plan {
+    let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
     for round in 0..ROUNDS {
-        let here = story.any_region();
-        let there = story.another_region(here);
-        let session = story.session_of(here);
+        let home_region = builder.random_region();
+        let remote_region = builder.random_other_region(home_region);
+        let session = builder.create_session_in(home_region);
         let begin_ms = 6_000 + round * 4_000;
-        story.clogs_between(here, there, begin_ms, begin_ms + 2_000);
-        let (user, other) = (story.any_client_of(here), story.any_client_of(there));
-        let at_ms = begin_ms + 200 + story.draw(0..50);
-        story.at_ms(at_ms).client_asks(user, session, Action::Revoke, Consistency::LocalQuorum);
-        let asked_ms = at_ms + story.draw(60..120);
-        story.at_ms(asked_ms).client_asks(other, session, Action::Read, Consistency::All);
-        for read in 0..READS_BETWEEN {
-            let read_ms = asked_ms + 150 + read * 50;
-            story.at_ms(read_ms).client_asks(other, session, Action::Read, Consistency::LocalOne);
+        builder.stall_random_link(home_region, remote_region, begin_ms, begin_ms + 2_000);
+        let user = builder.random_client_in(home_region);
+        let remote_client = builder.random_client_in(remote_region);
+        let at_ms = begin_ms + 200 + builder.random_in_range(0..50);
+        builder.at_ms(at_ms).send_with_consistency(user, session, Action::Revoke, Consistency::LocalQuorum);
+        let repair_read_ms = at_ms + builder.random_in_range(60..120);
+        builder.at_ms(repair_read_ms).send_with_consistency(
+            remote_client,
+            session,
+            Action::Read,
+            Consistency::All,
+        );
+        for read in 0..READS_BEFORE_SECOND_LOGOUT {
+            let read_ms = repair_read_ms + 150 + read * 50;
+            builder.at_ms(read_ms).send_with_consistency(
+                remote_client,
+                session,
+                Action::Read,
+                Consistency::LocalOne,
+            );
         }
-        story.at_ms(asked_ms + 300).client_asks(other, session, Action::Revoke, Consistency::LocalOne);
+        builder.at_ms(repair_read_ms + 300).send_with_consistency(
+            remote_client,
+            session,
+            Action::Revoke,
+            Consistency::LocalOne,
+        );
     }
-    story.told()
+    builder.build()
 }

@@ -23,6 +23,7 @@ mod most_nodes_move;
 mod namespace_ended;
 mod newcomers_and_a_short_log;
 mod outage_longer_than_log;
+mod plan_builder;
 mod poison_fragment;
 mod reads_behind_a_repair;
 mod reads_during_a_transfer;
@@ -36,7 +37,6 @@ mod restarts_with_a_slow_clock;
 mod retired_behind_a_cut;
 mod returning_node;
 mod rolling_restart;
-mod story;
 mod swizzle_clog;
 mod too_many_logins;
 mod use_behind_a_cut;
@@ -44,9 +44,9 @@ mod waits_for_a_transfer;
 mod wrong_key;
 mod zone_lost;
 
-pub use found::{FOUND, Found};
+pub use found::{REGRESSIONS, Regression};
 
-use crate::names::{Unknown, find_in};
+use crate::name_lookup::{UnknownName, find_by_name};
 use crate::plan::{Level, PLAN_VERSION, Plan};
 
 /// A named sequence of simulated events, from which plans are generated.
@@ -55,16 +55,16 @@ pub struct Scenario {
     /// The name that selects this scenario on the command line.
     pub name: &'static str,
     /// A summary of what happens in the scenario and what must remain true.
-    pub sentence: &'static str,
+    pub description: &'static str,
     /// The generator or the stored JSON that supplies the scenario's plans.
-    pub scene: Scene,
+    pub source: PlanSource,
 }
 
 /// The source of a scenario's plans.
 #[derive(Clone, Copy, Debug)]
-pub enum Scene {
+pub enum PlanSource {
     /// A function that generates the plan from a seed and a level.
-    Drawn(fn(u64, Level) -> Plan),
+    Generated(fn(u64, Level) -> Plan),
     /// The JSON of a plan that once failed. The plan is fixed, so the seed affects only the randomness during
     /// the run.
     Stored(&'static str),
@@ -73,7 +73,7 @@ pub enum Scene {
 /// The error for a scenario whose stored plan cannot be parsed.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot read the saved plan of scenario {name}: {detail}")]
-pub struct BrokenScene {
+pub struct InvalidStoredPlan {
     name: &'static str,
     detail: String,
 }
@@ -83,18 +83,18 @@ impl Scenario {
     ///
     /// # Errors
     /// Returns [`InvalidStoredPlan`] if the scenario's stored plan cannot be parsed.
-    pub fn plan(&self, seed: u64, level: Level) -> Result<Plan, BrokenScene> {
-        let plan = match self.scene {
-            Scene::Drawn(draw) => draw(seed, level),
-            Scene::Stored(json) => serde_json::from_str(json)
-                .map_err(|error| BrokenScene { name: self.name, detail: error.to_string() })?,
+    pub fn plan(&self, seed: u64, level: Level) -> Result<Plan, InvalidStoredPlan> {
+        let plan = match self.source {
+            PlanSource::Generated(generate) => generate(seed, level),
+            PlanSource::Stored(json) => serde_json::from_str(json)
+                .map_err(|error| InvalidStoredPlan { name: self.name, detail: error.to_string() })?,
         };
         Ok(Plan { version: PLAN_VERSION, seed, level, scenario: Some(self.name.to_owned()), ..plan })
     }
 }
 
 /// The scenarios that generate their plans from a seed. Stored regression plans are listed separately.
-pub const SCENES: &[Scenario] = &[
+pub const GENERATED_SCENARIOS: &[Scenario] = &[
     region_cut::SCENARIO,
     bridge_partition::SCENARIO,
     swizzle_clog::SCENARIO,
@@ -139,27 +139,30 @@ pub const SCENES: &[Scenario] = &[
 
 /// Iterates over all scenarios: first the generated ones, then the regression tests.
 pub fn all() -> impl Iterator<Item = &'static Scenario> {
-    SCENES.iter().chain(FOUND.iter().map(|found| &found.scenario))
+    GENERATED_SCENARIOS.iter().chain(REGRESSIONS.iter().map(|regression| &regression.scenario))
 }
 
 /// Returns the level at which a scenario runs by default. That is the full level for Redis scenarios, the
 /// level of the original failure for regression tests, and the core level otherwise.
 #[must_use]
-pub fn level_of(name: &str) -> Level {
+pub fn default_level(name: &str) -> Level {
     if [late_save::SCENARIO.name, redis_failover::SCENARIO.name, redis_long_freeze::SCENARIO.name]
         .contains(&name)
     {
         return Level::Full;
     }
-    FOUND.iter().find(|found| found.scenario.name == name).map_or(Level::Core, |found| found.level)
+    REGRESSIONS
+        .iter()
+        .find(|regression| regression.scenario.name == name)
+        .map_or(Level::Core, |regression| regression.level)
 }
 
 /// Returns the scenario that is called `name`.
 ///
 /// # Errors
 /// Returns [`UnknownName`], which lists similar names or all names.
-pub fn find(name: &str) -> Result<&'static Scenario, Unknown> {
-    find_in("scenario", name, all().map(|scenario| (scenario.name, scenario)))
+pub fn find(name: &str) -> Result<&'static Scenario, UnknownName> {
+    find_by_name("scenario", name, all().map(|scenario| (scenario.name, scenario)))
 }
 
 #[cfg(test)]

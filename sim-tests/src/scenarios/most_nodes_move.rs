@@ -3,23 +3,23 @@
 //! The Raft leader is usually among the nodes that keep their addresses. It cannot commit a new address until
 //! it reaches a majority of the voters, so the moved nodes must first tell it where they are.
 
-use super::story::Story;
-use super::{Scenario, Scene};
+use super::plan_builder::PlanBuilder;
+use super::{PlanSource, Scenario};
 use crate::plan::{Fault, Level, NodeId, Plan};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "most-nodes-move",
-    sentence: "Most nodes restart at new addresses while a few keep theirs. The cluster must recover (use \
+    description: "Most nodes restart at new addresses while a few keep theirs. The cluster must recover (use \
                --level full).",
-    scene: Scene::Drawn(plan),
+    source: PlanSource::Generated(build_plan),
 };
 
-fn plan(seed: u64, level: Level) -> Plan {
-    let mut story = Story::new(SCENARIO.name, seed, level);
-    let count = story.settings().nodes() / 2 + 1;
-    let others = story.nodes_shuffled().into_iter().filter(|node| *node != NodeId(0));
+fn build_plan(seed: u64, level: Level) -> Plan {
+    let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
+    let count = builder.shape_mut().node_count() / 2 + 1;
+    let others = builder.shuffled_nodes().into_iter().filter(|node| *node != NodeId(0));
     let nodes = others.take(usize::from(count)).collect();
-    story.users_work_throughout();
-    story.between_s(15..25).for_s(3..15).goes_wrong(Fault::NodesMoved { nodes });
-    story.told()
+    builder.add_background_workload();
+    builder.at_random_s(15..25).for_random_s(3..15).inject_fault(Fault::NodesMoved { nodes });
+    builder.build()
 }

@@ -4,43 +4,49 @@
 //! After the partition heals, all of those sessions must have ended, including the writes that the isolated
 //! region never saw. Sessions that are created after the logout was acknowledged must stay live everywhere.
 
-use super::story::Story;
-use super::{Scenario, Scene};
+use super::plan_builder::PlanBuilder;
+use super::{PlanSource, Scenario};
 use crate::plan::{Action, Fault, Level, Plan};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "end-of-a-namespace",
-    sentence: "A namespace is logged out during a network partition. Existing sessions must end everywhere, \
+    description: "A namespace is logged out during a network partition. Existing sessions must end everywhere, \
                and later ones must stay live.",
-    scene: Scene::Drawn(plan),
+    source: PlanSource::Generated(build_plan),
 };
 
-const USERS: u64 = 6;
+const USER_COUNT: u64 = 6;
 
-fn plan(seed: u64, level: Level) -> Plan {
-    let mut story = Story::new(SCENARIO.name, seed, level);
-    let (here, cut) = (story.any_region(), story.any_cut());
-    let there = story.another_region(here);
-    story.between_s(8..10).for_s(20..25).goes_wrong(Fault::RegionCut { region: here, cut });
-    story.users_work_throughout();
-    let before: Vec<_> = (0..USERS).map(|_| story.session_of(there)).collect();
-    let operator = story.any_client_of(here);
-    let known = story.session_of(here);
-    let end_ms = story.draw(12_000..16_000);
-    story.at_ms(end_ms).client_calls(operator, known, Action::EndNamespace);
-    for session in before {
-        let user = story.any_client_of(there);
+fn build_plan(seed: u64, level: Level) -> Plan {
+    let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
+    let isolated_region = builder.random_region();
+    let partition_mode = builder.random_partition_mode();
+    let remote_region = builder.random_other_region(isolated_region);
+    builder
+        .at_random_s(8..10)
+        .for_random_s(20..25)
+        .inject_fault(Fault::RegionCut { region: isolated_region, cut: partition_mode });
+    builder.add_background_workload();
+    let existing_sessions: Vec<_> =
+        (0..USER_COUNT).map(|_| builder.create_session_in(remote_region)).collect();
+    let operator = builder.random_client_in(isolated_region);
+    let operator_session = builder.create_session_in(isolated_region);
+    let logout_ms = builder.random_in_range(12_000..16_000);
+    builder.at_ms(logout_ms).send_with_own_token(operator, operator_session, Action::EndNamespace);
+    for session in existing_sessions {
+        let user = builder.random_client_in(remote_region);
         for _ in 0..4 {
-            let use_ms = story.draw(end_ms - 2_000..end_ms + 12_000);
-            story.at_ms(use_ms).client_calls(user, session, Action::Touch);
+            let use_ms = builder.random_in_range(logout_ms - 2_000..logout_ms + 12_000);
+            builder.at_ms(use_ms).send_with_own_token(user, session, Action::Touch);
         }
-        story.between_s(50..58).client_calls(user, session, Action::Read);
+        builder.at_random_s(50..58).send_with_own_token(user, session, Action::Read);
     }
-    for _ in 0..USERS {
-        let (maker, user) = (story.any_client_of(here), story.any_client_of(there));
-        let made_ms = story.draw(end_ms + 5_000..48_000);
-        let later = story.session_created(maker, made_ms);
-        story.between_s(52..58).client_calls(user, later, Action::Read);
+    for _ in 0..USER_COUNT {
+        let creator = builder.random_client_in(isolated_region);
+        let user = builder.random_client_in(remote_region);
+        let created_ms = builder.random_in_range(logout_ms + 5_000..48_000);
+        let new_session = builder.create_session_at(creator, created_ms);
+        builder.at_random_s(52..58).send_with_own_token(user, new_session, Action::Read);
     }
-    story.told()
+    builder.build()
 }

@@ -4,29 +4,29 @@
 //! small logs no longer contain these writes when the node returns, so digest comparison must find them.
 //! After convergence, the node must never serve the revoked session again.
 
-use super::story::Story;
-use super::{Scenario, Scene};
+use super::plan_builder::PlanBuilder;
+use super::{PlanSource, Scenario};
 use crate::plan::{Action, Fault, Level, Plan};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "outage-longer-than-log",
-    sentence: "A node is down for longer than its peers retain their logs. Anti-entropy must repair it \
+    description: "A node is down for longer than its peers retain their logs. Anti-entropy must repair it \
                without resurrecting a session.",
-    scene: Scene::Drawn(plan),
+    source: PlanSource::Generated(build_plan),
 };
 
-fn plan(seed: u64, level: Level) -> Plan {
-    let mut story = Story::new(SCENARIO.name, seed, level);
-    story.short_logs();
-    story.settings().checkpoint_interval_ms = 1_000;
-    story.settings().removal_margin_ms = 1_000;
-    story.settings().sweep_interval_ms = 1_000;
-    let node = story.any_node();
-    let region = story.any_region();
-    let session = story.session_of(region);
-    let user = story.any_client_of(region);
-    story.users_work_throughout();
-    story.between_s(6..10).for_s(35..45).goes_wrong(Fault::LongOutage { node });
-    story.between_s(20..30).client_calls(user, session, Action::Revoke);
-    story.told()
+fn build_plan(seed: u64, level: Level) -> Plan {
+    let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
+    builder.use_short_logs();
+    builder.shape_mut().checkpoint_interval_ms = 1_000;
+    builder.shape_mut().removal_margin_ms = 1_000;
+    builder.shape_mut().sweep_interval_ms = 1_000;
+    let node = builder.random_node();
+    let region = builder.random_region();
+    let session = builder.create_session_in(region);
+    let user = builder.random_client_in(region);
+    builder.add_background_workload();
+    builder.at_random_s(6..10).for_random_s(35..45).inject_fault(Fault::LongOutage { node });
+    builder.at_random_s(20..30).send_with_own_token(user, session, Action::Revoke);
+    builder.build()
 }

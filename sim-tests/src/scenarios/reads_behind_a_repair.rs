@@ -5,43 +5,53 @@
 //! Another client then reads from each replica in that region. Because of its causal token, no replica may
 //! return older data than that client has already seen.
 
-use super::story::Story;
-use super::{Scenario, Scene};
+use super::plan_builder::PlanBuilder;
+use super::{PlanSource, Scenario};
 use crate::plan::{Action, Consistency, Level, Plan};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "reads-behind-a-repair",
-    sentence: "Read repair puts one replica ahead. With a causal token, reads at other replicas must not \
+    description: "Read repair puts one replica ahead. With a causal token, reads at other replicas must not \
                return older data.",
-    scene: Scene::Drawn(plan),
+    source: PlanSource::Generated(build_plan),
 };
 
 const ROUNDS: u64 = 8;
-const CHANGES: u64 = 3;
+const WRITES_PER_ROUND: u64 = 3;
 
 /// The number of reads after each write, which is enough to reach every replica in the region.
-const READS: u64 = 5;
+const READS_PER_WRITE: u64 = 5;
 
-fn plan(seed: u64, level: Level) -> Plan {
-    let mut story = Story::new(SCENARIO.name, seed, level);
-    let here = story.any_region();
-    let there = story.another_region(here);
-    let session = story.session_of(here);
+fn build_plan(seed: u64, level: Level) -> Plan {
+    let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
+    let home_region = builder.random_region();
+    let remote_region = builder.random_other_region(home_region);
+    let session = builder.create_session_in(home_region);
     for round in 0..ROUNDS {
         let begin_ms = 6_000 + round * 6_000;
-        story.clogs_between(here, there, begin_ms, begin_ms + 2_400);
-        for change in 0..CHANGES {
-            let at_ms = begin_ms + 200 + change * 700 + story.draw(0..50);
-            let (writer, asker) = (story.any_client_of(here), story.any_client_of(there));
+        builder.stall_random_link(home_region, remote_region, begin_ms, begin_ms + 2_400);
+        for change in 0..WRITES_PER_ROUND {
+            let at_ms = begin_ms + 200 + change * 700 + builder.random_in_range(0..50);
+            let writer = builder.random_client_in(home_region);
+            let repair_client = builder.random_client_in(remote_region);
             let set = Action::Set { field: (change % 2) as u8 };
-            story.at_ms(at_ms).client_asks(writer, session, set, Consistency::LocalQuorum);
-            let asked_ms = at_ms + story.draw(60..120);
-            story.at_ms(asked_ms).client_asks(asker, session, Action::Read, Consistency::All);
-            let reader = story.any_client_of(there);
-            for read in 0..READS {
-                story.at_ms(asked_ms + 150 + read * 50).client_calls(reader, session, Action::Read);
+            builder.at_ms(at_ms).send_with_consistency(writer, session, set, Consistency::LocalQuorum);
+            let repair_read_ms = at_ms + builder.random_in_range(60..120);
+            builder.at_ms(repair_read_ms).send_with_consistency(
+                repair_client,
+                session,
+                Action::Read,
+                Consistency::All,
+            );
+            let reader = builder.random_client_in(remote_region);
+            for read in 0..READS_PER_WRITE {
+                builder.at_ms(repair_read_ms + 150 + read * 50).send_with_own_token(
+                    reader,
+                    session,
+                    Action::Read,
+                );
             }
         }
     }
-    story.told()
+    builder.build()
 }

@@ -6,48 +6,52 @@
 //! then from its stale neighbors. Because of the causal tokens, no read may return older data than its client
 //! has already seen.
 
-use super::story::Story;
-use super::{Scenario, Scene};
-use crate::plan::{Action, Fault, Latency, Level, Plan};
+use super::plan_builder::PlanBuilder;
+use super::{PlanSource, Scenario};
+use crate::plan::{Action, Fault, LatencyRange, Level, Plan};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "reads-during-a-transfer",
-    sentence: "Users read from a node during a state transfer. With a causal token, reads at other nodes \
+    description: "Users read from a node during a state transfer. With a causal token, reads at other nodes \
                must not return older data.",
-    scene: Scene::Drawn(plan),
+    source: PlanSource::Generated(build_plan),
 };
 
-const SESSIONS: usize = 100;
-const WATCHED: usize = 12;
-const CUT_MS: u64 = 40_000;
-const BACK_MS: u64 = 45_000;
+const SESSION_COUNT: usize = 100;
+const READ_SESSION_COUNT: usize = 12;
+const PARTITION_START_MS: u64 = 40_000;
+const RESTART_AT_MS: u64 = 45_000;
 
-fn plan(seed: u64, level: Level) -> Plan {
-    let mut story = Story::new(SCENARIO.name, seed, level);
-    story.short_logs();
-    let settings = story.settings();
+fn build_plan(seed: u64, level: Level) -> Plan {
+    let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
+    builder.use_short_logs();
+    let settings = builder.shape_mut();
     (settings.partition_count, settings.clients) = (1, 18);
     settings.transfer_chunk_bytes_max = Some(4 << 10);
-    settings.lan = Latency { us_min: 20_000, us_max: 60_000 };
-    let away = story.any_node();
-    let there = story.region_of(away);
-    let left = story.nodes_of(there).filter(|node| *node != away).collect();
-    let here = story.another_region(there);
-    let sessions: Vec<_> = (0..SESSIONS).map(|_| story.session_of(here)).collect();
-    story.users_work_throughout();
-    story.at_ms(6_000).until_ms(BACK_MS).goes_wrong(Fault::LongOutage { node: away });
-    let cut = story.any_cut();
-    story.at_ms(CUT_MS).until_ms(59_000).goes_wrong(Fault::Partition { left, cut });
-    for session in &sessions[..WATCHED] {
-        let (writer, reader) = (story.any_client_of(here), story.any_client_of(there));
-        let set = Action::Set { field: story.draw(0..2) as u8 };
-        let at_ms = story.draw(CUT_MS + 500..BACK_MS - 500);
-        story.at_ms(at_ms).client_calls(writer, *session, set);
-        let mut at_ms = BACK_MS + story.draw(0..200);
-        while at_ms < BACK_MS + 6_000 {
-            story.at_ms(at_ms).client_calls(reader, *session, Action::Read);
+    settings.lan = LatencyRange { us_min: 20_000, us_max: 60_000 };
+    let down_node = builder.random_node();
+    let reader_region = builder.region_of(down_node);
+    let left = builder.nodes_in_region(reader_region).filter(|node| *node != down_node).collect();
+    let writer_region = builder.random_other_region(reader_region);
+    let sessions: Vec<_> = (0..SESSION_COUNT).map(|_| builder.create_session_in(writer_region)).collect();
+    builder.add_background_workload();
+    builder.at_ms(6_000).until_ms(RESTART_AT_MS).inject_fault(Fault::LongOutage { node: down_node });
+    let partition_mode = builder.random_partition_mode();
+    builder
+        .at_ms(PARTITION_START_MS)
+        .until_ms(59_000)
+        .inject_fault(Fault::Partition { left, cut: partition_mode });
+    for session in &sessions[..READ_SESSION_COUNT] {
+        let writer = builder.random_client_in(writer_region);
+        let reader = builder.random_client_in(reader_region);
+        let set = Action::Set { field: builder.random_in_range(0..2) as u8 };
+        let at_ms = builder.random_in_range(PARTITION_START_MS + 500..RESTART_AT_MS - 500);
+        builder.at_ms(at_ms).send_with_own_token(writer, *session, set);
+        let mut at_ms = RESTART_AT_MS + builder.random_in_range(0..200);
+        while at_ms < RESTART_AT_MS + 6_000 {
+            builder.at_ms(at_ms).send_with_own_token(reader, *session, Action::Read);
             at_ms += 200;
         }
     }
-    story.told()
+    builder.build()
 }

@@ -4,36 +4,36 @@
 //! the node is paused for longer than its peers retain their logs. It therefore needs a state transfer, and
 //! the grants arrive long before the writes.
 
-use super::story::Story;
-use super::{Scenario, Scene};
+use super::plan_builder::PlanBuilder;
+use super::{PlanSource, Scenario};
 use crate::plan::{Fault, Level, NodeId, Plan};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "redis-long-freeze",
-    sentence: "A node is paused until it needs a state transfer. Its Redis reads must return the writes that \
+    description: "A node is paused until it needs a state transfer. Its Redis reads must return the writes that \
                it missed.",
-    scene: Scene::Drawn(plan),
+    source: PlanSource::Generated(build_plan),
 };
 
-const NODES: u16 = 3;
-const FREEZES: u64 = 2;
-const FREEZE_INTERVAL_MS: u64 = 28_000;
+const NODE_COUNT: u16 = 3;
+const PAUSE_COUNT: u64 = 2;
+const PAUSE_INTERVAL_MS: u64 = 28_000;
 
-fn plan(seed: u64, level: Level) -> Plan {
-    let mut story = Story::new(SCENARIO.name, seed, level);
-    story.one_main_region(NODES, u32::from(NODES));
-    story.short_logs();
-    story.settings().checkpoint_interval_ms = 1_000;
-    story.users_work_throughout();
-    for number in 0..FREEZES {
-        let start_ms = 3_000 + number * FREEZE_INTERVAL_MS;
-        let end_ms = start_ms + story.draw(20_000..23_000);
-        let frozen = story.any_node_of(0);
-        story.at_ms(start_ms).until_ms(end_ms).goes_wrong(Fault::Pause { node: frozen });
+fn build_plan(seed: u64, level: Level) -> Plan {
+    let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
+    builder.use_one_main_region(NODE_COUNT, u32::from(NODE_COUNT));
+    builder.use_short_logs();
+    builder.shape_mut().checkpoint_interval_ms = 1_000;
+    builder.add_background_workload();
+    for number in 0..PAUSE_COUNT {
+        let start_ms = 3_000 + number * PAUSE_INTERVAL_MS;
+        let end_ms = start_ms + builder.random_in_range(20_000..23_000);
+        let frozen = builder.random_node_in(0);
+        builder.at_ms(start_ms).until_ms(end_ms).inject_fault(Fault::Pause { node: frozen });
         // Restart a neighbor to empty its send buffer, which could otherwise still deliver the missed writes.
-        let neighbor = NodeId((frozen.0 + story.draw(1..3) as u16) % NODES);
+        let neighbor = NodeId((frozen.0 + builder.random_in_range(1..3) as u16) % NODE_COUNT);
         let crash = Fault::PowerLoss { node: neighbor, torn: false };
-        story.at_ms(end_ms - 3_000).until_ms(end_ms - 2_000).goes_wrong(crash);
+        builder.at_ms(end_ms - 3_000).until_ms(end_ms - 2_000).inject_fault(crash);
     }
-    story.told()
+    builder.build()
 }

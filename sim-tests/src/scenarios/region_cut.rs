@@ -4,26 +4,29 @@
 //! isolated region logs out. After the partition heals, every replica must have every acknowledged write from
 //! both sides, and the logout must remain in effect.
 
-use super::story::Story;
-use super::{Scenario, Scene};
+use super::plan_builder::PlanBuilder;
+use super::{PlanSource, Scenario};
 use crate::plan::{Action, Fault, Level, Plan};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "region-cut",
-    sentence: "A region is partitioned and then reconnects. Both sides keep serving, and no acknowledged \
+    description: "A region is partitioned and then reconnects. Both sides keep serving, and no acknowledged \
                write may be lost.",
-    scene: Scene::Drawn(plan),
+    source: PlanSource::Generated(build_plan),
 };
 
-fn plan(seed: u64, level: Level) -> Plan {
-    let mut story = Story::new(SCENARIO.name, seed, level);
-    let region = story.any_region();
-    let cut = story.any_cut();
-    let session = story.session_of(region);
-    let user = story.any_client_of(region);
-    story.users_work_throughout();
-    story.between_s(8..12).for_s(20..35).goes_wrong(Fault::RegionCut { region, cut });
-    story.between_s(15..20).client_calls(user, session, Action::Set { field: 0 });
-    story.between_s(22..28).client_calls(user, session, Action::Revoke);
-    story.told()
+fn build_plan(seed: u64, level: Level) -> Plan {
+    let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
+    let region = builder.random_region();
+    let partition_mode = builder.random_partition_mode();
+    let session = builder.create_session_in(region);
+    let user = builder.random_client_in(region);
+    builder.add_background_workload();
+    builder
+        .at_random_s(8..12)
+        .for_random_s(20..35)
+        .inject_fault(Fault::RegionCut { region, cut: partition_mode });
+    builder.at_random_s(15..20).send_with_own_token(user, session, Action::Set { field: 0 });
+    builder.at_random_s(22..28).send_with_own_token(user, session, Action::Revoke);
+    builder.build()
 }

@@ -6,46 +6,52 @@
 //! reads from each replica in turn. Because of its causal token, no replica may return older data than that
 //! client has already seen.
 
-use super::story::Story;
-use super::{Scenario, Scene};
+use super::plan_builder::PlanBuilder;
+use super::{PlanSource, Scenario};
 use crate::plan::{Action, Consistency, Fault, Level, Plan};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "restarts-behind-a-repair",
-    sentence: "Read repair puts one replica ahead, and it restarts. With a causal token, later reads must \
+    description: "Read repair puts one replica ahead, and it restarts. With a causal token, later reads must \
                not return older data.",
-    scene: Scene::Drawn(plan),
+    source: PlanSource::Generated(build_plan),
 };
 
 const ROUNDS: u64 = 8;
 
 /// The number of reads after each restart, which is enough to reach every replica in the region several
 /// times.
-const READS: u64 = 12;
+const READS_PER_ROUND: u64 = 12;
 
-fn plan(seed: u64, level: Level) -> Plan {
-    let mut story = Story::new(SCENARIO.name, seed, level);
-    story.settings().checkpoint_interval_ms = 100;
-    let here = story.any_region();
-    let there = story.another_region(here);
-    let session = story.session_of(here);
+fn build_plan(seed: u64, level: Level) -> Plan {
+    let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
+    builder.shape_mut().checkpoint_interval_ms = 100;
+    let home_region = builder.random_region();
+    let remote_region = builder.random_other_region(home_region);
+    let session = builder.create_session_in(home_region);
     for round in 0..ROUNDS {
         let begin_ms = 6_000 + round * 6_000;
-        story.clogs_between(here, there, begin_ms, begin_ms + 3_500);
-        let (writer, asker) = (story.any_client_of(here), story.any_client_of(there));
+        builder.stall_random_link(home_region, remote_region, begin_ms, begin_ms + 3_500);
+        let writer = builder.random_client_in(home_region);
+        let repair_client = builder.random_client_in(remote_region);
         let set = Action::Set { field: (round % 2) as u8 };
-        let at_ms = begin_ms + 200 + story.draw(0..50);
-        story.at_ms(at_ms).client_asks(writer, session, set, Consistency::LocalQuorum);
-        let asked_ms = at_ms + story.draw(60..120);
-        story.at_ms(asked_ms).client_asks(asker, session, Action::Read, Consistency::All);
-        let restarted = story.any_node_of(there);
-        let down_ms = asked_ms + story.draw(250..500);
+        let at_ms = begin_ms + 200 + builder.random_in_range(0..50);
+        builder.at_ms(at_ms).send_with_consistency(writer, session, set, Consistency::LocalQuorum);
+        let repair_read_ms = at_ms + builder.random_in_range(60..120);
+        builder.at_ms(repair_read_ms).send_with_consistency(
+            repair_client,
+            session,
+            Action::Read,
+            Consistency::All,
+        );
+        let restarted = builder.random_node_in(remote_region);
+        let down_ms = repair_read_ms + builder.random_in_range(250..500);
         let power_loss = Fault::PowerLoss { node: restarted, torn: false };
-        story.at_ms(down_ms).until_ms(down_ms + 200).goes_wrong(power_loss);
-        let reader = story.any_client_of(there);
-        for read in 0..READS {
-            story.at_ms(down_ms + 400 + read * 150).client_calls(reader, session, Action::Read);
+        builder.at_ms(down_ms).until_ms(down_ms + 200).inject_fault(power_loss);
+        let reader = builder.random_client_in(remote_region);
+        for read in 0..READS_PER_ROUND {
+            builder.at_ms(down_ms + 400 + read * 150).send_with_own_token(reader, session, Action::Read);
         }
     }
-    story.told()
+    builder.build()
 }

@@ -5,48 +5,49 @@
 //! which is ahead of its node's clock. That node then restarts, and accepts another write before its clock
 //! has caught up. The new timestamp must still be later.
 
-use super::story::Story;
-use super::{Scenario, Scene};
+use super::plan_builder::PlanBuilder;
+use super::{PlanSource, Scenario};
 use crate::plan::{Action, Fault, Level, Plan};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "restarts-with-a-slow-clock",
-    sentence: "Nodes whose clocks are behind restart in turn. Their timestamps must keep increasing.",
-    scene: Scene::Drawn(plan),
+    description: "Nodes whose clocks are behind restart in turn. Their timestamps must keep increasing.",
+    source: PlanSource::Generated(build_plan),
 };
 
 const CLOCK_OFFSET_MS_MAX: u64 = 8_000;
 /// How far the first region's clocks are behind true time. The other regions' clocks are ahead by the same
 /// amount.
-const BEHIND_MS: i64 = 3_000;
-const BEGIN_MS: u64 = 6_000;
-const TURN_MS: u64 = 5_000;
+const CLOCK_SKEW_MS: i64 = 3_000;
+const FIRST_RESTART_MS: u64 = 6_000;
+const RESTART_INTERVAL_MS: u64 = 5_000;
 /// The number of restarts that coincide with writes. The slow region has at most this many nodes.
-const TURNS: u64 = 3;
-const WRITES: u64 = 20;
+const TESTED_RESTART_COUNT: u64 = 3;
+const WRITES_PER_RESTART: u64 = 20;
 
-fn plan(seed: u64, level: Level) -> Plan {
-    let mut story = Story::new(SCENARIO.name, seed, level);
-    let slow: Vec<usize> = story.nodes_of(0).map(|node| usize::from(node.0)).collect();
-    let settings = story.settings();
+fn build_plan(seed: u64, level: Level) -> Plan {
+    let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
+    let slow_nodes: Vec<usize> = builder.nodes_in_region(0).map(|node| usize::from(node.0)).collect();
+    let settings = builder.shape_mut();
     settings.clock_offset_ms_max = CLOCK_OFFSET_MS_MAX;
     for (node, offset_ms) in settings.clock_offsets_ms.iter_mut().enumerate() {
-        *offset_ms = if slow.contains(&node) { -BEHIND_MS } else { BEHIND_MS };
+        *offset_ms = if slow_nodes.contains(&node) { -CLOCK_SKEW_MS } else { CLOCK_SKEW_MS };
     }
-    let turns = u64::from(settings.nodes()) + 1;
-    let rolling = story.at_ms(BEGIN_MS).until_ms(BEGIN_MS + turns * TURN_MS);
-    rolling.goes_wrong(Fault::RollingRestart);
-    let session = story.session_of(0);
-    for turn in 0..TURNS {
-        let restart_ms = BEGIN_MS + turn * TURN_MS;
-        let (ahead, there) = (story.another_region(0), Action::Set { field: 0 });
-        let other = story.any_client_of(ahead);
-        story.at_ms(restart_ms - 600).client_calls(other, session, there);
-        for write in 0..WRITES {
-            let user = story.any_client_of(0);
-            let at_ms = restart_ms - 300 + write * 100 + story.draw(0..100);
-            story.at_ms(at_ms).client_calls(user, session, Action::Set { field: 1 });
+    let turns = u64::from(settings.node_count()) + 1;
+    let rolling = builder.at_ms(FIRST_RESTART_MS).until_ms(FIRST_RESTART_MS + turns * RESTART_INTERVAL_MS);
+    rolling.inject_fault(Fault::RollingRestart);
+    let session = builder.create_session_in(0);
+    for turn in 0..TESTED_RESTART_COUNT {
+        let restart_ms = FIRST_RESTART_MS + turn * RESTART_INTERVAL_MS;
+        let fast_region = builder.random_other_region(0);
+        let remote_write = Action::Set { field: 0 };
+        let remote_client = builder.random_client_in(fast_region);
+        builder.at_ms(restart_ms - 600).send_with_own_token(remote_client, session, remote_write);
+        for write in 0..WRITES_PER_RESTART {
+            let user = builder.random_client_in(0);
+            let at_ms = restart_ms - 300 + write * 100 + builder.random_in_range(0..100);
+            builder.at_ms(at_ms).send_with_own_token(user, session, Action::Set { field: 1 });
         }
     }
-    story.told()
+    builder.build()
 }

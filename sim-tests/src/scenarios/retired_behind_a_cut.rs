@@ -4,26 +4,30 @@
 //! not learn that it was drained until the partition heals, and the other nodes serve its partitions in the
 //! meantime. The node may be removed only after the other nodes have received its writes.
 
-use super::story::Story;
-use super::{Scenario, Scene};
+use super::plan_builder::PlanBuilder;
+use super::{PlanSource, Scenario};
 use crate::plan::{Fault, Level, Plan};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "retired-behind-a-cut",
-    sentence: "Nodes are drained while partitioned, then removed. Writes that only they had must survive.",
-    scene: Scene::Drawn(plan),
+    description: "Nodes are drained while partitioned, then removed. Writes that only they had must survive.",
+    source: PlanSource::Generated(build_plan),
 };
 
-fn plan(seed: u64, level: Level) -> Plan {
-    let mut story = Story::new(SCENARIO.name, seed, level);
-    let region = story.any_region();
-    let there = story.another_region(region);
-    story.users_work_throughout();
-    for (region, from_ms) in [(region, 6_000), (there, 30_000)] {
-        let (node, cut) = (story.any_node_of(region), story.any_cut());
-        let drained_ms = from_ms + story.draw(2_000..4_000);
-        story.at_ms(from_ms).for_s(6..9).goes_wrong(Fault::Partition { left: vec![node], cut });
-        story.at_ms(drained_ms).for_s(18..20).goes_wrong(Fault::RetireNode { node });
+fn build_plan(seed: u64, level: Level) -> Plan {
+    let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
+    let region = builder.random_region();
+    let remote_region = builder.random_other_region(region);
+    builder.add_background_workload();
+    for (region, from_ms) in [(region, 6_000), (remote_region, 30_000)] {
+        let node = builder.random_node_in(region);
+        let partition_mode = builder.random_partition_mode();
+        let drained_ms = from_ms + builder.random_in_range(2_000..4_000);
+        builder
+            .at_ms(from_ms)
+            .for_random_s(6..9)
+            .inject_fault(Fault::Partition { left: vec![node], cut: partition_mode });
+        builder.at_ms(drained_ms).for_random_s(18..20).inject_fault(Fault::RetireNode { node });
     }
-    story.told()
+    builder.build()
 }

@@ -1,32 +1,34 @@
 //! Users log out while a node is down or paused, and clients read those sessions at the moment it returns
 //! (I32).
 
-use super::story::Story;
-use super::{Scenario, Scene};
+use super::plan_builder::PlanBuilder;
+use super::{PlanSource, Scenario};
 use crate::plan::{Action, Consistency, Fault, Level, Plan};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "returning-node",
-    sentence: "A node returns from a power loss or a pause. It must not serve sessions that were revoked in \
+    description: "A node returns from a power loss or a pause. It must not serve sessions that were revoked in \
                the meantime.",
-    scene: Scene::Drawn(plan),
+    source: PlanSource::Generated(build_plan),
 };
 
-fn plan(seed: u64, level: Level) -> Plan {
-    let mut story = Story::new(SCENARIO.name, seed, level);
-    story.one_main_region(3, 3);
-    story.users_work_throughout();
-    let node = story.any_node_of(0);
-    let fault = story.either(Fault::PowerLoss { node, torn: false }, Fault::Pause { node });
-    let back_ms = story.draw(25_000..30_000);
-    story.between_s(5..8).until_ms(back_ms).goes_wrong(fault);
+fn build_plan(seed: u64, level: Level) -> Plan {
+    let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
+    builder.use_one_main_region(3, 3);
+    builder.add_background_workload();
+    let node = builder.random_node_in(0);
+    let fault = builder.pick_either(Fault::PowerLoss { node, torn: false }, Fault::Pause { node });
+    let return_ms = builder.random_in_range(25_000..30_000);
+    builder.at_random_s(5..8).until_ms(return_ms).inject_fault(fault);
     for number in 0..12 {
-        let (session, client) = (story.session_of(0), story.any_client_of(0));
-        story.between_s(12..16).client_calls(client, session, Action::Revoke);
+        let session = builder.create_session_in(0);
+        let client = builder.random_client_in(0);
+        builder.at_random_s(12..16).send_with_own_token(client, session, Action::Revoke);
         for round in 0..10 {
-            let (client, at_ms) = (story.any_client_of(0), back_ms - 20 + number + 12 * round);
-            story.at_ms(at_ms).client_asks(client, session, Action::Read, Consistency::LocalOne);
+            let client = builder.random_client_in(0);
+            let at_ms = return_ms - 20 + number + 12 * round;
+            builder.at_ms(at_ms).send_with_consistency(client, session, Action::Read, Consistency::LocalOne);
         }
     }
-    story.told()
+    builder.build()
 }

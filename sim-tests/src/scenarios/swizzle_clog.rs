@@ -4,35 +4,37 @@
 //! many partially connected states. Afterward, all replicas must converge, and new requests must succeed
 //! everywhere.
 
-use super::story::Story;
-use super::{Scenario, Scene};
+use super::plan_builder::PlanBuilder;
+use super::{PlanSource, Scenario};
 use crate::plan::{Fault, Level, Plan};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "swizzle-clog",
-    sentence: "Links stall one by one and recover in a different order. All replicas must converge.",
-    scene: Scene::Drawn(plan),
+    description: "Links stall one by one and recover in a different order. All replicas must converge.",
+    source: PlanSource::Generated(build_plan),
 };
 
 /// The interval between consecutive stalls, and between consecutive recoveries.
-const STEP_MS: u64 = 1_500;
-const FIRST_CLOG_MS: u64 = 8_000;
-const FIRST_HEAL_MS: u64 = 32_000;
+const LINK_CHANGE_INTERVAL_MS: u64 = 1_500;
+const FIRST_STALL_MS: u64 = 8_000;
+const FIRST_RECOVERY_MS: u64 = 32_000;
 
-fn plan(seed: u64, level: Level) -> Plan {
-    let mut story = Story::new(SCENARIO.name, seed, level);
-    story.users_work_throughout();
-    let senders = story.nodes_shuffled();
-    let receivers = story.nodes_shuffled();
+fn build_plan(seed: u64, level: Level) -> Plan {
+    let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
+    builder.add_background_workload();
+    let senders = builder.shuffled_nodes();
+    let receivers = builder.shuffled_nodes();
     let links: Vec<_> = senders.into_iter().zip(receivers).filter(|(from, to)| from != to).collect();
-    let mut heals: Vec<u64> = (0..links.len() as u64).collect();
-    for last in (1..heals.len()).rev() {
-        let other = story.draw(0..last as u64 + 1) as usize;
-        heals.swap(last, other);
+    let mut recovery_order: Vec<u64> = (0..links.len() as u64).collect();
+    for last in (1..recovery_order.len()).rev() {
+        let other = builder.random_in_range(0..last as u64 + 1) as usize;
+        recovery_order.swap(last, other);
     }
-    for (turn, ((from, to), heal)) in (0..).zip(links.into_iter().zip(heals)) {
-        let clogged = story.at_ms(FIRST_CLOG_MS + turn * STEP_MS);
-        clogged.until_ms(FIRST_HEAL_MS + heal * STEP_MS).goes_wrong(Fault::Clog { from, to });
+    for (turn, ((from, to), heal)) in (0..).zip(links.into_iter().zip(recovery_order)) {
+        let clogged = builder.at_ms(FIRST_STALL_MS + turn * LINK_CHANGE_INTERVAL_MS);
+        clogged
+            .until_ms(FIRST_RECOVERY_MS + heal * LINK_CHANGE_INTERVAL_MS)
+            .inject_fault(Fault::Clog { from, to });
     }
-    story.told()
+    builder.build()
 }

@@ -4,37 +4,42 @@
 //! they drop it, and the network partition prevents that. After the partition heals, the session must be
 //! intact, while the space of unused sessions is reclaimed.
 
-use super::story::Story;
-use super::{Scenario, Scene};
+use super::plan_builder::PlanBuilder;
+use super::{PlanSource, Scenario};
 use crate::plan::{Action, Fault, Level, Plan};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "use-behind-a-cut",
-    sentence: "A partitioned region keeps using a session that looks idle to the other regions. The session \
+    description: "A partitioned region keeps using a session that looks idle to the other regions. The session \
                must stay live.",
-    scene: Scene::Drawn(plan),
+    source: PlanSource::Generated(build_plan),
 };
 
-const IDLE_MS: u64 = 6_000;
-const SESSIONS: usize = 3;
+const IDLE_TIMEOUT_MS: u64 = 6_000;
+const SESSION_COUNT: usize = 3;
 
-fn plan(seed: u64, level: Level) -> Plan {
-    let mut story = Story::new(SCENARIO.name, seed, level);
-    let settings = story.settings();
-    settings.idle_timeout_ms = IDLE_MS;
+fn build_plan(seed: u64, level: Level) -> Plan {
+    let mut builder = PlanBuilder::new(SCENARIO.name, seed, level);
+    let settings = builder.shape_mut();
+    settings.idle_timeout_ms = IDLE_TIMEOUT_MS;
     settings.removal_margin_ms = 500;
     settings.sweep_interval_ms = 1_000;
-    let (here, cut) = (story.any_region(), story.any_cut());
-    story.users_work_throughout();
-    story.between_s(6..10).for_s(25..35).goes_wrong(Fault::RegionCut { region: here, cut });
-    for _ in 0..SESSIONS {
-        let (session, user) = (story.session_of(here), story.any_client_of(here));
+    let isolated_region = builder.random_region();
+    let partition_mode = builder.random_partition_mode();
+    builder.add_background_workload();
+    builder
+        .at_random_s(6..10)
+        .for_random_s(25..35)
+        .inject_fault(Fault::RegionCut { region: isolated_region, cut: partition_mode });
+    for _ in 0..SESSION_COUNT {
+        let session = builder.create_session_in(isolated_region);
+        let user = builder.random_client_in(isolated_region);
         let mut at_ms = 3_000;
         while at_ms < 58_000 {
-            story.at_ms(at_ms).client_calls(user, session, Action::Touch);
-            story.at_ms(at_ms + 200).client_calls(user, session, Action::Read);
-            at_ms += story.draw(IDLE_MS / 4..IDLE_MS / 2);
+            builder.at_ms(at_ms).send_with_own_token(user, session, Action::Touch);
+            builder.at_ms(at_ms + 200).send_with_own_token(user, session, Action::Read);
+            at_ms += builder.random_in_range(IDLE_TIMEOUT_MS / 4..IDLE_TIMEOUT_MS / 2);
         }
     }
-    story.told()
+    builder.build()
 }

@@ -3,7 +3,7 @@
 use super::Shrinker;
 use crate::plan::Plan;
 
-pub(super) fn shrink(shrinker: &mut Shrinker<'_>) {
+pub(super) fn remove_faults_and_operations(shrinker: &mut Shrinker<'_>) {
     drop_chunks(shrinker, |plan| &mut plan.faults);
     drop_chunks(shrinker, |plan| &mut plan.operations);
     // Removing operations may have made more faults unnecessary.
@@ -12,13 +12,13 @@ pub(super) fn shrink(shrinker: &mut Shrinker<'_>) {
 
 /// Tries to remove the whole list, then halves, quarters and so on, down to single elements.
 fn drop_chunks<T>(shrinker: &mut Shrinker<'_>, list: impl Fn(&mut Plan) -> &mut Vec<T>) {
-    let length = |shrinker: &mut Shrinker<'_>| list(&mut shrinker.best).len();
+    let length = |shrinker: &mut Shrinker<'_>| list(&mut shrinker.smallest_plan).len();
     let mut chunk = length(shrinker);
-    while chunk > 0 && shrinker.may_run() {
+    while chunk > 0 && shrinker.has_runs_left() {
         let mut start = 0;
         while start < length(shrinker) {
             let end = (start + chunk).min(length(shrinker));
-            let dropped = shrinker.change(|plan| drop(list(plan).drain(start..end)));
+            let dropped = shrinker.try_change(|plan| drop(list(plan).drain(start..end)));
             // After a removal, the next chunk has moved to `start`.
             start = if dropped { start } else { end };
         }

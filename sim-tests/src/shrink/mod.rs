@@ -4,30 +4,30 @@
 //! removes regions, nodes, clients and sessions, shortens times, and simplifies settings. Rounds repeat until
 //! the plan stops changing.
 
+mod cluster;
 mod lists;
-mod places;
 mod settings;
 mod times;
 
 use crate::plan::Plan;
 
 /// The ID of the first invariant that a plan violates.
-pub type Failure = String;
+pub type InvariantId = String;
 
 /// The progress of shrinking, reported after each run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Progress {
+pub struct ShrinkProgress {
     /// The number of candidate plans that have been run.
     pub runs: u64,
     /// The number of faults in the smallest failing plan so far.
-    pub faults: usize,
+    pub fault_count: usize,
     /// The number of operations in the smallest failing plan so far.
-    pub operations: usize,
+    pub operation_count: usize,
 }
 
 /// The result of shrinking a plan.
 #[derive(Clone, Debug)]
-pub struct Shrunk {
+pub struct ShrinkResult {
     /// The smallest plan found that still violates the same invariant.
     pub plan: Plan,
     /// The number of candidate plans that were run.
@@ -38,44 +38,44 @@ pub struct Shrunk {
 
 /// Runs smaller candidate plans, and keeps each one that still violates the target invariant.
 struct Shrinker<'a> {
-    best: Plan,
-    failure: &'a str,
+    smallest_plan: Plan,
+    target_invariant: &'a str,
     runs: u64,
     runs_max: u64,
-    run: &'a mut dyn FnMut(&Plan) -> Option<Failure>,
-    progress: &'a mut dyn FnMut(Progress),
+    run_plan: &'a mut dyn FnMut(&Plan) -> Option<InvariantId>,
+    on_progress: &'a mut dyn FnMut(ShrinkProgress),
 }
 
 impl Shrinker<'_> {
     /// Runs a candidate, and keeps it as the smallest plan if it violates the target invariant. Returns
     /// whether the candidate was kept.
-    fn accepts(&mut self, candidate: Plan) -> bool {
-        if candidate == self.best || !self.may_run() {
+    fn try_candidate(&mut self, candidate: Plan) -> bool {
+        if candidate == self.smallest_plan || !self.has_runs_left() {
             return false;
         }
         self.runs += 1;
-        let fails = (self.run)(&candidate).as_deref() == Some(self.failure);
+        let fails = (self.run_plan)(&candidate).as_deref() == Some(self.target_invariant);
         if fails {
-            self.best = candidate;
+            self.smallest_plan = candidate;
         }
-        (self.progress)(Progress {
+        (self.on_progress)(ShrinkProgress {
             runs: self.runs,
-            faults: self.best.faults.len(),
-            operations: self.best.operations.len(),
+            fault_count: self.smallest_plan.faults.len(),
+            operation_count: self.smallest_plan.operations.len(),
         });
         fails
     }
 
-    fn may_run(&self) -> bool {
+    fn has_runs_left(&self) -> bool {
         self.runs < self.runs_max
     }
 
     /// Applies `change` to a copy of the smallest plan, and keeps the copy if it still fails. Returns whether
     /// the copy was kept.
-    fn change(&mut self, change: impl FnOnce(&mut Plan)) -> bool {
-        let mut candidate = self.best.clone();
+    fn try_change(&mut self, change: impl FnOnce(&mut Plan)) -> bool {
+        let mut candidate = self.smallest_plan.clone();
         change(&mut candidate);
-        self.accepts(candidate)
+        self.try_candidate(candidate)
     }
 }
 
@@ -83,25 +83,31 @@ impl Shrinker<'_> {
 /// plan and returns the invariant that it violates, if any.
 pub fn shrink(
     plan: Plan,
-    failure: &str,
+    target_invariant: &str,
     runs_max: u64,
-    mut run: impl FnMut(&Plan) -> Option<Failure>,
-    mut progress: impl FnMut(Progress),
-) -> Shrunk {
-    let mut shrinker =
-        Shrinker { best: plan, failure, runs: 0, runs_max, run: &mut run, progress: &mut progress };
+    mut run: impl FnMut(&Plan) -> Option<InvariantId>,
+    mut progress: impl FnMut(ShrinkProgress),
+) -> ShrinkResult {
+    let mut shrinker = Shrinker {
+        smallest_plan: plan,
+        target_invariant,
+        runs: 0,
+        runs_max,
+        run_plan: &mut run,
+        on_progress: &mut progress,
+    };
     loop {
-        let before = shrinker.best.clone();
-        lists::shrink(&mut shrinker);
-        places::shrink(&mut shrinker);
-        times::shrink(&mut shrinker);
-        settings::shrink(&mut shrinker);
-        if shrinker.best == before || !shrinker.may_run() {
+        let before = shrinker.smallest_plan.clone();
+        lists::remove_faults_and_operations(&mut shrinker);
+        cluster::shrink_cluster(&mut shrinker);
+        times::shorten_times(&mut shrinker);
+        settings::simplify_settings(&mut shrinker);
+        if shrinker.smallest_plan == before || !shrinker.has_runs_left() {
             break;
         }
     }
-    let is_minimal = shrinker.may_run();
-    Shrunk { plan: shrinker.best, runs: shrinker.runs, is_minimal }
+    let is_minimal = shrinker.has_runs_left();
+    ShrinkResult { plan: shrinker.smallest_plan, runs: shrinker.runs, is_minimal }
 }
 
 #[cfg(test)]

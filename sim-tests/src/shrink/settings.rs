@@ -1,12 +1,12 @@
 //! Shrinks a plan by simplifying one setting at a time. The settings that remain are relevant to the failure.
 
 use super::Shrinker;
-use crate::plan::{Consistency, Durability, Plan, PlannedOperation, Token};
+use crate::plan::{Consistency, Durability, Plan, PlannedOperation, TokenChoice};
 
 const HOUR_MS: u64 = 3_600_000;
 
 /// Changes that make the cluster simpler, or bring it closer to the default configuration.
-const CHANGES: [fn(&mut Plan); 10] = [
+const CLUSTER_SIMPLIFICATIONS: [fn(&mut Plan); 10] = [
     |plan| plan.shape.clock_offsets_ms.fill(0),
     |plan| plan.shape.wan.us_max = plan.shape.wan.us_min,
     |plan| plan.shape.lan.us_max = plan.shape.lan.us_min,
@@ -23,24 +23,24 @@ const CHANGES: [fn(&mut Plan); 10] = [
 ];
 
 /// Changes that reset one option of an operation to its simplest value.
-const SIMPLER: [fn(&mut PlannedOperation); 4] = [
+const OPERATION_SIMPLIFICATIONS: [fn(&mut PlannedOperation); 4] = [
     |call| call.repeated = false,
-    |call| call.token = Token::None,
+    |call| call.token = TokenChoice::None,
     |call| call.durability = Durability::Buffered,
     |call| call.consistency = Consistency::LocalOne,
 ];
 
-pub(super) fn shrink(shrinker: &mut Shrinker<'_>) {
-    for change in CHANGES {
-        shrinker.change(change);
+pub(super) fn simplify_settings(shrinker: &mut Shrinker<'_>) {
+    for change in CLUSTER_SIMPLIFICATIONS {
+        shrinker.try_change(change);
     }
-    for simpler in SIMPLER {
+    for simplify in OPERATION_SIMPLIFICATIONS {
         // Try all operations together first, which takes one run instead of one per operation.
-        if shrinker.change(|plan| plan.operations.iter_mut().for_each(simpler)) {
+        if shrinker.try_change(|plan| plan.operations.iter_mut().for_each(simplify)) {
             continue;
         }
-        for operation in 0..shrinker.best.operations.len() {
-            shrinker.change(|plan| simpler(&mut plan.operations[operation]));
+        for operation in 0..shrinker.smallest_plan.operations.len() {
+            shrinker.try_change(|plan| simplify(&mut plan.operations[operation]));
         }
     }
 }

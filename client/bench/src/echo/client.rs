@@ -15,45 +15,49 @@ use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::Channel;
 use tonic::{Request, Streaming};
 
-use super::codec::{Raw, STREAM_PATH, UNARY_PATH, request};
-use crate::load::{Operation, Target};
+use super::codec::{RawBytesCodec, STREAM_PATH, UNARY_PATH, build_request};
+use crate::workload::{Operation, WorkloadTarget};
 
 /// The number of streams to open. It matches the client library's number of streams per node.
-const STREAMS: usize = 2;
+const STREAM_COUNT: usize = 2;
 /// The capacity of each stream's request queue. It is larger than the expected number of concurrent workers.
-const QUEUE_MAX: usize = 1 << 17;
+const QUEUED_REQUESTS_MAX: usize = 1 << 17;
 
 /// The sizes of a request and its response.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Size {
+pub(crate) struct MessageSizes {
     /// The encoded size of the request, in bytes.
-    pub(crate) request: usize,
+    pub(crate) request_bytes: usize,
     /// The encoded size of the response, in bytes.
-    pub(crate) answer: usize,
+    pub(crate) response_bytes: usize,
 }
 
 /// A workload target that sends one unary request to the echo server per operation.
-pub(crate) struct Unary {
+pub(crate) struct UnaryEchoTarget {
     channel: Channel,
     request: Bytes,
-    answer_bytes: usize,
+    response_bytes: usize,
 }
 
-impl Unary {
+impl UnaryEchoTarget {
     /// Creates a target that exchanges messages of the given sizes over `channel`.
-    pub(crate) fn new(channel: Channel, size: Size) -> Self {
-        Self { channel, request: request(size.request, size.answer), answer_bytes: size.answer }
+    pub(crate) fn new(channel: Channel, sizes: MessageSizes) -> Self {
+        Self {
+            channel,
+            request: build_request(sizes.request_bytes, sizes.response_bytes),
+            response_bytes: sizes.response_bytes,
+        }
     }
 }
 
-impl Target for Unary {
-    async fn call(&self, _: Operation) -> Result<(), String> {
+impl WorkloadTarget for UnaryEchoTarget {
+    async fn execute(&self, _: Operation) -> Result<(), String> {
         let mut grpc = Grpc::new(self.channel.clone());
         grpc.ready().await.map_err(|error| error.to_string())?;
         let request = Request::new(self.request.clone());
-        let answer = grpc.unary(request, PathAndQuery::from_static(UNARY_PATH), Raw).await;
-        let bytes = answer.map_err(|status| status.to_string())?.get_ref().len();
-        if bytes == self.answer_bytes {
+        let response = grpc.unary(request, PathAndQuery::from_static(UNARY_PATH), RawBytesCodec).await;
+        let bytes = response.map_err(|status| status.to_string())?.get_ref().len();
+        if bytes == self.response_bytes {
             Ok(())
         } else {
             Err(format!("the echo server returned an unexpected size of {bytes} bytes"))
@@ -62,73 +66,78 @@ impl Target for Unary {
 }
 
 /// A workload target that sends one message on a long-lived stream to the echo server per operation.
-pub(crate) struct Stream {
-    lanes: Vec<Lane>,
-    next: AtomicUsize,
+pub(crate) struct StreamingEchoTarget {
+    streams: Vec<EchoStream>,
+    next_stream_index: AtomicUsize,
     request: Bytes,
 }
 
 /// One bidirectional stream to the echo server. Responses arrive in request order.
-struct Lane {
+struct EchoStream {
     requests: mpsc::Sender<Bytes>,
     /// One sender per in-flight request, in request order, which wakes the worker when its response arrives.
-    waiting: Arc<Mutex<VecDeque<oneshot::Sender<()>>>>,
+    waiters: Arc<Mutex<VecDeque<oneshot::Sender<()>>>>,
 }
 
-impl Stream {
+impl StreamingEchoTarget {
     /// Opens `STREAM_COUNT` streams that exchange messages of the given sizes.
-    pub(crate) async fn open(channel: &Channel, size: Size) -> Result<Self, CliError> {
-        let mut lanes = Vec::new();
-        for _ in 0..STREAMS {
-            lanes.push(Lane::open(channel, size.answer).await?);
+    pub(crate) async fn open(channel: &Channel, sizes: MessageSizes) -> Result<Self, CliError> {
+        let mut streams = Vec::new();
+        for _ in 0..STREAM_COUNT {
+            streams.push(EchoStream::open(channel, sizes.response_bytes).await?);
         }
-        Ok(Self { lanes, next: AtomicUsize::new(0), request: request(size.request, size.answer) })
+        Ok(Self {
+            streams,
+            next_stream_index: AtomicUsize::new(0),
+            request: build_request(sizes.request_bytes, sizes.response_bytes),
+        })
     }
 }
 
-impl Target for Stream {
-    async fn call(&self, _: Operation) -> Result<(), String> {
-        let lane = &self.lanes[self.next.fetch_add(1, Ordering::Relaxed) % self.lanes.len()];
-        let (sender, answered) = oneshot::channel();
+impl WorkloadTarget for StreamingEchoTarget {
+    async fn execute(&self, _: Operation) -> Result<(), String> {
+        let stream =
+            &self.streams[self.next_stream_index.fetch_add(1, Ordering::Relaxed) % self.streams.len()];
+        let (sender, response_received) = oneshot::channel();
         {
             // Hold the lock while sending, so that waiters are queued in the same order as their requests.
-            let mut waiting = lane.waiting.lock();
-            lane.requests.try_send(self.request.clone()).map_err(|error| error.to_string())?;
+            let mut waiting = stream.waiters.lock();
+            stream.requests.try_send(self.request.clone()).map_err(|error| error.to_string())?;
             waiting.push_back(sender);
         }
-        answered.await.map_err(|_| "the echo server closed the stream".to_owned())
+        response_received.await.map_err(|_| "the echo server closed the stream".to_owned())
     }
 }
 
-impl Lane {
-    async fn open(channel: &Channel, answer_bytes: usize) -> Result<Self, CliError> {
-        let (requests, queue) = mpsc::channel(QUEUE_MAX);
+impl EchoStream {
+    async fn open(channel: &Channel, response_bytes: usize) -> Result<Self, CliError> {
+        let (requests, queue) = mpsc::channel(QUEUED_REQUESTS_MAX);
         let failed = |error: String| CliError::Failed(format!("the echo server failed: {error}"));
         let mut grpc = Grpc::new(channel.clone());
         grpc.ready().await.map_err(|error| failed(error.to_string()))?;
         let path = PathAndQuery::from_static(STREAM_PATH);
-        let opened = grpc.streaming(Request::new(ReceiverStream::new(queue)), path, Raw).await;
-        let answers = opened.map_err(|status| failed(status.to_string()))?.into_inner();
-        let waiting = Arc::new(Mutex::new(VecDeque::new()));
-        host::spawn(deliver(answers, answer_bytes, waiting.clone()));
-        Ok(Self { requests, waiting })
+        let opened = grpc.streaming(Request::new(ReceiverStream::new(queue)), path, RawBytesCodec).await;
+        let responses = opened.map_err(|status| failed(status.to_string()))?.into_inner();
+        let waiters = Arc::new(Mutex::new(VecDeque::new()));
+        host::spawn(dispatch_responses(responses, response_bytes, waiters.clone()));
+        Ok(Self { requests, waiters })
     }
 }
 
 /// Wakes the oldest waiter for each response. If the stream ends or a response has the wrong size, all
 /// remaining waiters fail.
-async fn deliver(
-    mut answers: Streaming<Bytes>,
-    answer_bytes: usize,
-    waiting: Arc<Mutex<VecDeque<oneshot::Sender<()>>>>,
+async fn dispatch_responses(
+    mut responses: Streaming<Bytes>,
+    response_bytes: usize,
+    waiters: Arc<Mutex<VecDeque<oneshot::Sender<()>>>>,
 ) {
-    while let Ok(Some(answer)) = answers.message().await
-        && answer.len() == answer_bytes
+    while let Ok(Some(response)) = responses.message().await
+        && response.len() == response_bytes
     {
-        if let Some(caller) = waiting.lock().pop_front() {
+        if let Some(waiter) = waiters.lock().pop_front() {
             // Sending fails only if the worker was canceled.
-            let _ = caller.send(());
+            let _ = waiter.send(());
         }
     }
-    waiting.lock().clear();
+    waiters.lock().clear();
 }

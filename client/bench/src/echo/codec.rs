@@ -9,29 +9,29 @@ pub(super) const UNARY_PATH: &str = "/sojourn.bench.Echo/Unary";
 /// The gRPC path of the streaming echo method.
 pub(super) const STREAM_PATH: &str = "/sojourn.bench.Echo/Stream";
 /// The maximum size of an echo response, in bytes.
-pub(super) const ANSWER_BYTES_MAX: usize = 8 << 20;
+pub(super) const RESPONSE_BYTES_MAX: usize = 8 << 20;
 /// The size of the request header, which contains the desired response size as a little-endian `u32`.
 const HEADER_BYTES: usize = 4;
 
 /// Builds a request of `request_bytes` bytes that asks for a response of `response_bytes` bytes.
-pub(super) fn request(request_bytes: usize, answer_bytes: usize) -> Bytes {
-    let answer_bytes = u32::try_from(answer_bytes.min(ANSWER_BYTES_MAX)).unwrap_or(0);
-    let mut request = answer_bytes.to_le_bytes().to_vec();
+pub(super) fn build_request(request_bytes: usize, response_bytes: usize) -> Bytes {
+    let response_bytes = u32::try_from(response_bytes.min(RESPONSE_BYTES_MAX)).unwrap_or(0);
+    let mut request = response_bytes.to_le_bytes().to_vec();
     request.resize(request_bytes.max(HEADER_BYTES), 0x5a);
     request.into()
 }
 
 /// Returns the response size in the request's header, capped at `RESPONSE_BYTES_MAX`.
-pub(super) fn answer_bytes(request: &Bytes) -> usize {
+pub(super) fn requested_response_bytes(request: &Bytes) -> usize {
     let header = request.first_chunk::<HEADER_BYTES>().copied().unwrap_or_default();
-    (u32::from_le_bytes(header) as usize).min(ANSWER_BYTES_MAX)
+    (u32::from_le_bytes(header) as usize).min(RESPONSE_BYTES_MAX)
 }
 
 /// A gRPC codec that passes message bytes through unchanged.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Raw;
+pub(super) struct RawBytesCodec;
 
-impl Codec for Raw {
+impl Codec for RawBytesCodec {
     type Encode = Bytes;
     type Decode = Bytes;
     type Encoder = Self;
@@ -46,7 +46,7 @@ impl Codec for Raw {
     }
 }
 
-impl Encoder for Raw {
+impl Encoder for RawBytesCodec {
     type Item = Bytes;
     type Error = Status;
 
@@ -56,7 +56,7 @@ impl Encoder for Raw {
     }
 }
 
-impl Decoder for Raw {
+impl Decoder for RawBytesCodec {
     type Item = Bytes;
     type Error = Status;
 
@@ -70,10 +70,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_request_carries_the_size_of_its_answer() {
-        let sent = request(100, 600);
-        assert_eq!((sent.len(), answer_bytes(&sent)), (100, 600));
-        assert_eq!(answer_bytes(&request(0, usize::MAX)), ANSWER_BYTES_MAX);
-        assert_eq!(answer_bytes(&Bytes::from_static(b"abc")), 0);
+    fn request_header_contains_response_size() {
+        let sent = build_request(100, 600);
+        assert_eq!((sent.len(), requested_response_bytes(&sent)), (100, 600));
+        assert_eq!(requested_response_bytes(&build_request(0, usize::MAX)), RESPONSE_BYTES_MAX);
+        assert_eq!(requested_response_bytes(&Bytes::from_static(b"abc")), 0);
     }
 }

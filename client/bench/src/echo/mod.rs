@@ -18,25 +18,25 @@ use tokio::net::TcpListener;
 use tokio::process::{Child, Command};
 use tonic::transport::Channel;
 
-pub(crate) use self::client::{Size, Stream, Unary};
-use super::{proc, tls};
+pub(crate) use self::client::{MessageSizes, StreamingEchoTarget, UnaryEchoTarget};
+use super::{procfs, tls};
 use crate::args::EchoArgs;
 
 /// Runs the echo server in this process until stdin is closed. Prints the listening address for the parent
 /// process.
 pub async fn run(args: EchoArgs, output: &Output) -> Result<(), CliError> {
-    let tls = tls::server(&args.ca, &args.cert, &args.key)?;
+    let tls = tls::server_config(&args.ca, &args.cert, &args.key)?;
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))
         .await
         .map_err(|error| CliError::io("cannot listen", error))?;
     let address = listener.local_addr().map_err(|error| CliError::io("cannot listen", error))?;
-    output.raw(format!("{address}\n").as_bytes());
+    output.print_raw(format!("{address}\n").as_bytes());
     // Stdin closes however the parent process exits, so the echo server never outlives it.
-    let parent =
+    let parent_exited =
         tokio::task::spawn_blocking(|| std::io::stdin().lines().map_while(Result::ok).for_each(drop));
     tokio::select! {
         served = server::serve(listener, tls) => served.map_err(|error| CliError::Failed(error.to_string())),
-        _ = parent => Ok(()),
+        _ = parent_exited => Ok(()),
     }
 }
 
@@ -49,8 +49,8 @@ pub(crate) struct EchoProcess {
 impl EchoProcess {
     /// Starts the echo server with the certificate of the cluster's first node, and connects to it.
     pub(crate) async fn start(state: &ClusterState) -> Result<Self, CliError> {
-        let first = state.nodes.first().map(|node| node.name.as_str()).unwrap_or_default();
-        let file = |extension: &str| state.ca_file.with_file_name(format!("{first}.{extension}"));
+        let first_node_name = state.nodes.first().map(|node| node.name.as_str()).unwrap_or_default();
+        let file = |extension: &str| state.ca_file.with_file_name(format!("{first_node_name}.{extension}"));
         let binary = std::env::current_exe()
             .map_err(|error| CliError::io("cannot locate the current executable", error))?;
         let mut child = Command::new(binary)
@@ -67,8 +67,8 @@ impl EchoProcess {
             .kill_on_drop(true)
             .spawn()
             .map_err(|error| CliError::io("cannot start the echo server", error))?;
-        let address = address(&mut child).await?;
-        let channel = tls::channel(state, &address).await?;
+        let address = read_listen_address(&mut child).await?;
+        let channel = tls::connect_channel(state, &address).await?;
         Ok(Self { child, channel })
     }
 
@@ -79,11 +79,11 @@ impl EchoProcess {
 
     /// Returns the CPU time that the echo server has used, in microseconds.
     pub(crate) fn cpu_us(&self) -> Option<u64> {
-        proc::cpu_us(self.child.id()?)
+        procfs::cpu_us(self.child.id()?)
     }
 }
 
-async fn address(child: &mut Child) -> Result<String, CliError> {
+async fn read_listen_address(child: &mut Child) -> Result<String, CliError> {
     let mut line = String::new();
     if let Some(stdout) = child.stdout.take() {
         let read = BufReader::new(stdout).read_line(&mut line).await;

@@ -25,7 +25,7 @@ use tonic::transport::Server;
 use tonic::transport::server::Connected;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::codec::{ANSWER_BYTES_MAX, Raw, STREAM_PATH, UNARY_PATH, answer_bytes};
+use super::codec::{RESPONSE_BYTES_MAX, RawBytesCodec, STREAM_PATH, UNARY_PATH, requested_response_bytes};
 use crate::tls::{CONNECTION_WINDOW_BYTES, STREAM_WINDOW_BYTES};
 
 /// Serves echo requests on `listener` until the future is dropped.
@@ -34,24 +34,28 @@ pub(super) async fn serve(
     tls: Arc<ServerConfig>,
 ) -> Result<(), tonic::transport::Error> {
     let (sender, incoming) = mpsc::channel(16);
-    let accepting = host::spawn(accept(listener, tls.into(), sender));
-    let echo = Echo { canned: Bytes::from(vec![0x5a; ANSWER_BYTES_MAX]) };
+    let accept_task = host::spawn(accept_tls_connections(listener, tls.into(), sender));
+    let echo = EchoService { response_buffer: Bytes::from(vec![0x5a; RESPONSE_BYTES_MAX]) };
     let outcome = Server::builder()
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .add_service(echo)
         .serve_with_incoming(ReceiverStream::new(incoming))
         .await;
-    accepting.abort();
+    accept_task.abort();
     outcome
 }
 
-async fn accept(listener: TcpListener, tls: TlsAcceptor, sender: mpsc::Sender<io::Result<Secure>>) {
+async fn accept_tls_connections(
+    listener: TcpListener,
+    tls: TlsAcceptor,
+    sender: mpsc::Sender<io::Result<TlsConnection>>,
+) {
     while let Ok((stream, _)) = listener.accept().await {
         // A failure to set `TCP_NODELAY` affects only latency, so the benchmark continues.
         let _ = stream.set_nodelay(true);
         if let Ok(stream) = tls.accept(stream).await
-            && sender.send(Ok(Secure(stream))).await.is_err()
+            && sender.send(Ok(TlsConnection(stream))).await.is_err()
         {
             return;
         }
@@ -60,22 +64,22 @@ async fn accept(listener: TcpListener, tls: TlsAcceptor, sender: mpsc::Sender<io
 
 /// A gRPC service that responds with as many bytes as each request asks for.
 #[derive(Clone)]
-struct Echo {
+struct EchoService {
     /// A preallocated buffer. Each response is a slice of it, so responding allocates no payload.
-    canned: Bytes,
+    response_buffer: Bytes,
 }
 
-impl Echo {
-    fn answer(&self, request: &Bytes) -> Bytes {
-        self.canned.slice(..answer_bytes(request))
+impl EchoService {
+    fn response_for(&self, request: &Bytes) -> Bytes {
+        self.response_buffer.slice(..requested_response_bytes(request))
     }
 }
 
-impl NamedService for Echo {
+impl NamedService for EchoService {
     const NAME: &'static str = "sojourn.bench.Echo";
 }
 
-impl Service<http::Request<Body>> for Echo {
+impl Service<http::Request<Body>> for EchoService {
     type Response = http::Response<Body>;
     type Error = Infallible;
     type Future = BoxFuture<Self::Response, Self::Error>;
@@ -87,7 +91,7 @@ impl Service<http::Request<Body>> for Echo {
     fn call(&mut self, request: http::Request<Body>) -> Self::Future {
         let echo = self.clone();
         Box::pin(async move {
-            let mut grpc = Grpc::new(Raw);
+            let mut grpc = Grpc::new(RawBytesCodec);
             Ok(match request.uri().path() {
                 UNARY_PATH => grpc.unary(echo, request).await,
                 STREAM_PATH => grpc.streaming(echo, request).await,
@@ -97,37 +101,37 @@ impl Service<http::Request<Body>> for Echo {
     }
 }
 
-impl UnaryService<Bytes> for Echo {
+impl UnaryService<Bytes> for EchoService {
     type Response = Bytes;
     type Future = Ready<Result<Response<Bytes>, Status>>;
 
     fn call(&mut self, request: Request<Bytes>) -> Self::Future {
-        ready(Ok(Response::new(self.answer(request.get_ref()))))
+        ready(Ok(Response::new(self.response_for(request.get_ref()))))
     }
 }
 
-impl StreamingService<Bytes> for Echo {
+impl StreamingService<Bytes> for EchoService {
     type Response = Bytes;
     type ResponseStream = BoxStream<'static, Result<Bytes, Status>>;
     type Future = Ready<Result<Response<Self::ResponseStream>, Status>>;
 
     fn call(&mut self, request: Request<Streaming<Bytes>>) -> Self::Future {
         let echo = self.clone();
-        let answers = request.into_inner().map(move |request| Ok(echo.answer(&request?)));
-        ready(Ok(Response::new(answers.boxed())))
+        let responses = request.into_inner().map(move |request| Ok(echo.response_for(&request?)));
+        ready(Ok(Response::new(responses.boxed())))
     }
 }
 
 /// Wraps a TLS stream to implement tonic's `Connected` trait, without any connection info.
-struct Secure(TlsStream<TcpStream>);
+struct TlsConnection(TlsStream<TcpStream>);
 
-impl Connected for Secure {
+impl Connected for TlsConnection {
     type ConnectInfo = ();
 
     fn connect_info(&self) {}
 }
 
-impl AsyncRead for Secure {
+impl AsyncRead for TlsConnection {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -137,7 +141,7 @@ impl AsyncRead for Secure {
     }
 }
 
-impl AsyncWrite for Secure {
+impl AsyncWrite for TlsConnection {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.0).poll_write(cx, bytes)
     }

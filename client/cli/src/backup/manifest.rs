@@ -11,8 +11,8 @@ use sojourn_toolkit::error::CliError;
 
 use crate::export::ExportKey;
 
-pub(super) const FILE_NAME: &str = "manifest.json";
-const VERSION: u32 = 1;
+pub(super) const MANIFEST_FILE_NAME: &str = "manifest.json";
+const MANIFEST_VERSION: u32 = 1;
 
 /// A backup's origin, timestamps and list of files.
 #[derive(Deserialize, Serialize)]
@@ -25,11 +25,11 @@ pub(super) struct Manifest {
     /// For each region, the Unix time in milliseconds up to which the backup contains all of that region's
     /// logouts. `None` if the nodes could not report it.
     pub(super) logouts_until_ms: BTreeMap<String, Option<u64>>,
-    pub(super) files: Vec<ListedFile>,
+    pub(super) files: Vec<ManifestEntry>,
 }
 
 #[derive(Deserialize, Serialize)]
-pub(super) struct ListedFile {
+pub(super) struct ManifestEntry {
     pub(super) namespace: String,
     /// The name of the export file in the backup directory.
     pub(super) name: String,
@@ -41,7 +41,7 @@ pub(super) struct ListedFile {
 }
 
 #[derive(Deserialize, Serialize)]
-struct Signed<M> {
+struct SignedManifest<M> {
     version: u32,
     /// The manifest that `mac` authenticates.
     backup: M,
@@ -52,42 +52,51 @@ struct Signed<M> {
 
 impl Manifest {
     pub(super) fn write(&self, dir: &Path, key: &ExportKey) -> Result<(), CliError> {
-        let path = dir.join(FILE_NAME);
+        let path = dir.join(MANIFEST_FILE_NAME);
         let write = || {
-            let signed = Signed { version: VERSION, backup: self, mac: self.mac(key)?.to_string() };
+            let signed = SignedManifest {
+                version: MANIFEST_VERSION,
+                backup: self,
+                mac: self.compute_mac(key)?.to_string(),
+            };
             let mut file = File::create_new(&path)?;
             file.write_all(&serde_json::to_vec_pretty(&signed)?)?;
             file.sync_all()
         };
-        write().map_err(|error| CliError::file("cannot write", &path, error))
+        write().map_err(|error| CliError::file_io("cannot write", &path, error))
     }
 
     /// Reads the manifest in `dir`, and verifies its MAC and the checksum of every file that it lists.
     pub(super) fn read(dir: &Path, key: &ExportKey) -> Result<Self, CliError> {
-        let path = dir.join(FILE_NAME);
-        let unusable = |why: String| CliError::Failed(format!("cannot use {}: {why}", path.display()));
-        let text =
-            sojourn_files::text::read(&path).map_err(|error| CliError::file("cannot read", &path, error))?;
+        let path = dir.join(MANIFEST_FILE_NAME);
+        let invalid_manifest =
+            |problem: String| CliError::Failed(format!("cannot use {}: {problem}", path.display()));
+        let text = sojourn_files::text::read(&path)
+            .map_err(|error| CliError::file_io("cannot read", &path, error))?;
         // Parse the body as untyped JSON first, so that a newer format is reported as an unsupported version.
-        let signed: Signed<serde_json::Value> =
-            serde_json::from_str(&text).map_err(|error| unusable(error.to_string()))?;
-        if signed.version != VERSION {
-            return Err(unusable(format!(
-                "unsupported manifest version {}; this release reads version {VERSION}",
+        let signed: SignedManifest<serde_json::Value> =
+            serde_json::from_str(&text).map_err(|error| invalid_manifest(error.to_string()))?;
+        if signed.version != MANIFEST_VERSION {
+            return Err(invalid_manifest(format!(
+                "unsupported manifest version {}; this release reads version {MANIFEST_VERSION}",
                 signed.version
             )));
         }
-        let manifest = Self::deserialize(signed.backup).map_err(|error| unusable(error.to_string()))?;
+        let manifest =
+            Self::deserialize(signed.backup).map_err(|error| invalid_manifest(error.to_string()))?;
         if blake3::Hash::from_hex(&signed.mac).ok()
-            != Some(manifest.mac(key).map_err(|error| unusable(error.to_string()))?)
+            != Some(manifest.compute_mac(key).map_err(|error| invalid_manifest(error.to_string()))?)
         {
-            return Err(unusable(
+            return Err(invalid_manifest(
                 "the manifest was modified, or the backup was created with another key file".into(),
             ));
         }
         for file in &manifest.files {
-            if checksum(&dir.join(&file.name))? != file.blake3 {
-                return Err(unusable(format!("{} is corrupt or belongs to another backup", file.name)));
+            if file_checksum(&dir.join(&file.name))? != file.blake3 {
+                return Err(invalid_manifest(format!(
+                    "{} is corrupt or belongs to another backup",
+                    file.name
+                )));
             }
         }
         Ok(manifest)
@@ -101,12 +110,12 @@ impl Manifest {
             .try_fold(self.began_at_ms, |until_ms, region| Some(until_ms.min((*region)?)))
     }
 
-    fn mac(&self, key: &ExportKey) -> serde_json::Result<blake3::Hash> {
+    fn compute_mac(&self, key: &ExportKey) -> serde_json::Result<blake3::Hash> {
         Ok(key.manifest_mac(&serde_json::to_vec(self)?))
     }
 }
 
-pub(super) fn checksum(path: &Path) -> Result<String, CliError> {
+pub(super) fn file_checksum(path: &Path) -> Result<String, CliError> {
     let hash = File::open(path).and_then(|file| Ok(blake3::Hasher::new().update_reader(file)?.finalize()));
-    hash.map(|hash| hash.to_string()).map_err(|error| CliError::file("cannot read", path, error))
+    hash.map(|hash| hash.to_string()).map_err(|error| CliError::file_io("cannot read", path, error))
 }

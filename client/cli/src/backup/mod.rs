@@ -1,9 +1,9 @@
 //! `sojourn backup` and `sojourn restore`. A backup is a directory with one export for each namespace, and a manifest.
 
 mod create;
-mod find;
 mod manifest;
 mod restore;
+mod sources;
 
 pub(crate) use self::create::backup;
 pub(crate) use self::restore::restore;

@@ -1,7 +1,7 @@
 //! The `sojourn access` command, which tests a grants file offline.
 
 use serde_json::json;
-use sojourn_node::access::{Grants, METHODS, Role, method, role_of};
+use sojourn_node::access::{Grants, METHODS, Role, resolve_method, role_of};
 use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::output::Output;
 
@@ -13,7 +13,7 @@ pub(crate) fn run(command: AccessCommand, output: &Output) -> Result<(), CliErro
     let namespace = argument.or(namespace);
     let grants =
         Grants::read(&path).map_err(|error| CliError::Failed(format!("{}: {error}", path.display())))?;
-    let path = method(&name).ok_or_else(|| {
+    let path = resolve_method(&name).ok_or_else(|| {
         let known: Vec<&str> =
             METHODS.iter().filter_map(|(path, _)| path.rsplit_once('.')).map(|it| it.1).collect();
         CliError::Usage(format!(
@@ -23,16 +23,19 @@ pub(crate) fn run(command: AccessCommand, output: &Output) -> Result<(), CliErro
     })?;
     let role = role_of(path);
     let is_allowed = match (role, &namespace) {
-        (None, _) => grants.knows(&client),
+        (None, _) => grants.has_any_grant(&client),
         (Some(Role::Operate), _) => grants.allows(&client, Role::Operate, None),
         (Some(_), None) => {
             return Err(CliError::Usage(format!("{name} operates on a namespace; specify one")));
         }
         (Some(role), Some(namespace)) => grants.allows(&client, role, Some(namespace)),
     };
-    let needs = role.map_or("any role", Role::name);
-    output.line(format!("{}: {path} requires {needs}", if is_allowed { "allowed" } else { "denied" }));
-    output.json(&json!({
+    let required_role = role.map_or("any role", Role::name);
+    output.print_line(format!(
+        "{}: {path} requires {required_role}",
+        if is_allowed { "allowed" } else { "denied" }
+    ));
+    output.print_json(&json!({
         "client": client, "method": path, "namespace": namespace, "role": role.map(Role::name), "allowed": is_allowed,
     }));
     if is_allowed {

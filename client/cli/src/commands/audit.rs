@@ -14,20 +14,23 @@ pub(crate) fn run(command: AuditCommand, output: &Output) -> Result<(), CliError
     let key = ClusterKey::read(&cluster_key_file).map_err(|error| CliError::Failed(error.to_string()))?;
     let log = verify(&file, key.audit_key()).map_err(|error| CliError::Failed(error.to_string()))?;
     let first_verified = log.first + u64::from(!log.first_is_verified);
-    output.line(format!(
+    output.print_line(format!(
         "verified lines {first_verified} to {} in {} files; no tampering detected",
         log.last, log.files
     ));
     if !log.first_is_verified {
-        output.line(format!(
+        output.print_line(format!(
             "line {} cannot be verified: an earlier release wrote it at the start of a file",
             log.first
         ));
     }
     if log.torn > 0 {
-        output.line(format!("{} lines are incomplete because the node stopped while writing them", log.torn));
+        output.print_line(format!(
+            "{} lines are incomplete because the node stopped while writing them",
+            log.torn
+        ));
     }
-    output.json(&json!({
+    output.print_json(&json!({
         "first": log.first, "last": log.last, "files": log.files, "torn": log.torn, "first_is_verified": log.first_is_verified,
     }));
     Ok(())

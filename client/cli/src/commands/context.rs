@@ -2,7 +2,7 @@
 
 use serde_json::json;
 use sojourn_toolkit::args::access::{AccessArgs, ContextCommand};
-use sojourn_toolkit::cluster::{Access, Contexts, LOCAL};
+use sojourn_toolkit::cluster::{ConnectionSettings, Contexts, LOCAL_CONTEXT_NAME};
 use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::output::{Output, Table};
 
@@ -10,27 +10,31 @@ use sojourn_toolkit::output::{Output, Table};
 pub(crate) fn run(access: &AccessArgs, command: ContextCommand, output: &Output) -> Result<(), CliError> {
     let mut contexts = Contexts::read()?;
     match command {
-        ContextCommand::Add { name } => contexts.add(&name, Access::of(access)?)?,
+        ContextCommand::Add { name } => contexts.add(&name, ConnectionSettings::from_args(access)?)?,
         ContextCommand::Use { name } => contexts.select(&name)?,
         ContextCommand::Remove { name } => contexts.remove(&name)?,
         ContextCommand::List => {
-            print(&contexts, output);
+            print_contexts(&contexts, output);
             return Ok(());
         }
     }
     contexts.write()?;
-    print(&contexts, output);
+    print_contexts(&contexts, output);
     Ok(())
 }
 
-fn print(contexts: &Contexts, output: &Output) {
-    let current = contexts.current.as_deref().unwrap_or(LOCAL);
+fn print_contexts(contexts: &Contexts, output: &Output) {
+    let current = contexts.current.as_deref().unwrap_or(LOCAL_CONTEXT_NAME);
     let mut table = Table::new(["CURRENT", "CONTEXT", "ENDPOINTS"]);
     let mark = |name: &str| if name == current { "*" } else { "" }.to_owned();
-    table.row([mark(LOCAL), LOCAL.to_owned(), "(local cluster started with `sojourn up`)".to_owned()]);
+    table.add_row([
+        mark(LOCAL_CONTEXT_NAME),
+        LOCAL_CONTEXT_NAME.to_owned(),
+        "(local cluster started with `sojourn up`)".to_owned(),
+    ]);
     for (name, access) in &contexts.contexts {
-        table.row([mark(name), name.clone(), access.endpoints.join(", ")]);
+        table.add_row([mark(name), name.clone(), access.endpoints.join(", ")]);
     }
-    output.table(&table);
-    output.json(&json!({ "current": current, "contexts": contexts.contexts }));
+    output.print_table(&table);
+    output.print_json(&json!({ "current": current, "contexts": contexts.contexts }));
 }

@@ -4,58 +4,72 @@ use serde_json::{Value as Json, json};
 use sojourn_client::feed_types::{
     Comparison, ExplainResponse, KnownWrite, Liveness, ReplicaState, Verdict, WriteKind,
 };
-use sojourn_toolkit::cluster::Place;
+use sojourn_toolkit::cluster::ClusterLocation;
 use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::output::{Output, Table, human_bytes};
 
 use super::{feed, session};
 use crate::args::ExplainArgs;
-use crate::times::{moment, utc};
+use crate::time_format::{format_datetime, format_rfc3339};
 
 /// Prints a session's writes, the outcome of each write, and the state of each replica.
-pub(crate) async fn run(place: &Place, args: ExplainArgs, output: &Output) -> Result<(), CliError> {
+pub(crate) async fn run(
+    target: &ClusterLocation,
+    args: ExplainArgs,
+    output: &Output,
+) -> Result<(), CliError> {
     let (namespace, id) = args.session().map_err(CliError::Usage)?;
-    let id = session::session_id_of(id)?;
-    let client = feed::connect(place, &args.teller).await?;
-    let explained = client.explain(namespace, &id).await;
-    let explained = explained.map_err(|error| CliError::from(error).sought_in(namespace, client.region()))?;
-    print(&explained, output);
-    output.json(&to_json(&explained));
+    let id = session::read_session_id(id)?;
+    let client = feed::connect(target, &args.teller).await?;
+    let explanation = client.explain(namespace, &id).await;
+    let explanation =
+        explanation.map_err(|error| CliError::from(error).with_not_found_hint(namespace, client.region()))?;
+    print_explanation(&explanation, output);
+    output.print_json(&to_json(&explanation));
     Ok(())
 }
 
-fn print(explained: &ExplainResponse, output: &Output) {
-    output.line(format!("{} (partition {})", feed::hex(&explained.key), explained.partition));
-    let ends = match explained.liveness() {
+fn print_explanation(explanation: &ExplainResponse, output: &Output) {
+    output.print_line(format!("{} (partition {})", feed::to_hex(&explanation.key), explanation.partition));
+    let liveness_text = match explanation.liveness() {
         Liveness::Revoked => "permanently revoked".to_owned(),
-        Liveness::Expired => format!("expired at {}", moment(explained.expires_at_ms)),
+        Liveness::Expired => format!("expired at {}", format_datetime(explanation.expires_at_ms)),
         Liveness::Partial => {
             "incomplete: the replicas that responded have only part of the session".to_owned()
         }
-        _ => format!("live; expires at {} if idle", moment(explained.expires_at_ms)),
+        _ => format!("live; expires at {} if idle", format_datetime(explanation.expires_at_ms)),
     };
-    output.line(format!("{ends}; absolute deadline {}", moment(explained.absolute_deadline_ms)));
+    output.print_line(format!(
+        "{liveness_text}; absolute deadline {}",
+        format_datetime(explanation.absolute_deadline_ms)
+    ));
     let mut writes = Table::new(["TIME", "WRITER", "WRITE", "SIZE", "OUTCOME"]);
-    for write in &explained.writes {
-        let when = if write.at_ms > 0 { utc(write.at_ms) } else { "-".to_owned() };
-        writes.row([when, writer(write), what(write), size(write), why(write).to_owned()]);
+    for write in &explanation.writes {
+        let time = if write.at_ms > 0 { format_rfc3339(write.at_ms) } else { "-".to_owned() };
+        writes.add_row([
+            time,
+            format_writer(write),
+            describe_write(write),
+            format_write_size(write),
+            describe_outcome(write).to_owned(),
+        ]);
     }
-    output.line("");
-    output.table(&writes);
+    output.print_line("");
+    output.print_table(&writes);
     let mut replicas = Table::new(["REPLICA", "REGION", "STATE"]);
-    for replica in &explained.replicas {
+    for replica in &explanation.replicas {
         let name = name_or_id(&replica.name, replica.replica_id);
-        replicas.row([name, replica.region.clone(), has(replica).to_owned()]);
+        replicas.add_row([name, replica.region.clone(), describe_replica_state(replica).to_owned()]);
     }
-    output.line("");
-    output.table(&replicas);
+    output.print_line("");
+    output.print_table(&replicas);
 }
 
 fn name_or_id(name: &str, replica_id: u32) -> String {
     if name.is_empty() { format!("replica {replica_id}") } else { name.to_owned() }
 }
 
-fn writer(write: &KnownWrite) -> String {
+fn format_writer(write: &KnownWrite) -> String {
     if write.replica_id == 0 {
         return "-".to_owned();
     }
@@ -63,7 +77,7 @@ fn writer(write: &KnownWrite) -> String {
     if write.region.is_empty() { name } else { format!("{name} ({})", write.region) }
 }
 
-fn what(write: &KnownWrite) -> String {
+fn describe_write(write: &KnownWrite) -> String {
     let name = &write.name;
     match write.kind() {
         WriteKind::Create => "created".to_owned(),
@@ -85,7 +99,7 @@ fn what(write: &KnownWrite) -> String {
     }
 }
 
-fn size(write: &KnownWrite) -> String {
+fn format_write_size(write: &KnownWrite) -> String {
     match write.kind() {
         WriteKind::SetAttribute => human_bytes(write.size),
         WriteKind::Set => format!("{} members", write.size),
@@ -94,7 +108,7 @@ fn size(write: &KnownWrite) -> String {
     }
 }
 
-fn why(write: &KnownWrite) -> &'static str {
+fn describe_outcome(write: &KnownWrite) -> &'static str {
     match write.verdict() {
         Verdict::Holds => match write.kind() {
             WriteKind::Create => "in effect",
@@ -123,7 +137,7 @@ fn why(write: &KnownWrite) -> &'static str {
     }
 }
 
-fn has(replica: &ReplicaState) -> &'static str {
+fn describe_replica_state(replica: &ReplicaState) -> &'static str {
     match replica.comparison() {
         Comparison::Equal => "up to date",
         Comparison::Behind => "behind: some writes are missing",
@@ -133,8 +147,8 @@ fn has(replica: &ReplicaState) -> &'static str {
     }
 }
 
-fn to_json(explained: &ExplainResponse) -> Json {
-    let writes = explained.writes.iter().map(|write| {
+fn to_json(explanation: &ExplainResponse) -> Json {
+    let writes = explanation.writes.iter().map(|write| {
         json!({
             "kind": write.kind().as_str_name(), "name": write.name, "replica_id": write.replica_id,
             "replica": write.replica_name, "region": write.region, "incarnation": write.incarnation,
@@ -142,17 +156,17 @@ fn to_json(explained: &ExplainResponse) -> Json {
             "verdict": write.verdict().as_str_name(),
         })
     });
-    let replicas = explained.replicas.iter().map(|replica| {
+    let replicas = explanation.replicas.iter().map(|replica| {
         json!({
             "replica_id": replica.replica_id, "replica": replica.name, "region": replica.region,
             "comparison": replica.comparison().as_str_name(),
         })
     });
     json!({
-        "key": feed::hex(&explained.key), "partition": explained.partition,
-        "created_at_ms": explained.created_at_ms, "expires_at_ms": explained.expires_at_ms,
-        "absolute_deadline_ms": explained.absolute_deadline_ms,
-        "liveness": explained.liveness().as_str_name(),
+        "key": feed::to_hex(&explanation.key), "partition": explanation.partition,
+        "created_at_ms": explanation.created_at_ms, "expires_at_ms": explanation.expires_at_ms,
+        "absolute_deadline_ms": explanation.absolute_deadline_ms,
+        "liveness": explanation.liveness().as_str_name(),
         "writes": writes.collect::<Vec<_>>(), "replicas": replicas.collect::<Vec<_>>(),
     })
 }

@@ -7,17 +7,17 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value as Json, json};
 use sojourn_client::{Changed, Client, SetChange, WatchCursor, WatchEvent, WatchKind};
-use sojourn_toolkit::cluster::{Place, client};
+use sojourn_toolkit::cluster::{ClusterLocation, connect_to_region};
 use sojourn_toolkit::error::CliError;
 
-use super::session_view;
+use super::session_format;
 use crate::args::FeedTeller;
-use crate::times::utc;
+use crate::time_format::format_rfc3339;
 
 /// Connects to the cluster, preferring the region that was selected as the source of the change feed.
-pub(super) async fn connect(place: &Place, teller: &FeedTeller) -> Result<Client, CliError> {
-    let state = place.state().await?;
-    client(&state, teller.region.as_deref(), teller.timeout).await
+pub(super) async fn connect(target: &ClusterLocation, feed_args: &FeedTeller) -> Result<Client, CliError> {
+    let state = target.load_state().await?;
+    connect_to_region(&state, feed_args.region.as_deref(), feed_args.timeout).await
 }
 
 /// Reads a saved cursor. Returns `None` if the file does not exist.
@@ -28,7 +28,7 @@ pub(super) fn read_cursor(file: &Path) -> Result<Option<WatchCursor>, CliError> 
             cursor.map(Some).map_err(|error| CliError::Usage(format!("{}: {error}", file.display())))
         }
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(CliError::file("cannot read", file, error)),
+        Err(error) => Err(CliError::file_io("cannot read", file, error)),
     }
 }
 
@@ -36,52 +36,59 @@ pub(super) fn read_cursor(file: &Path) -> Result<Option<WatchCursor>, CliError> 
 pub(super) fn write_cursor(file: &Path, cursor: &WatchCursor) -> Result<(), CliError> {
     let mut name = file.as_os_str().to_owned();
     name.push(".new");
-    let new = Path::new(&name);
-    let written = std::fs::File::create(new).and_then(|mut out| {
+    let temp_path = Path::new(&name);
+    let written = std::fs::File::create(temp_path).and_then(|mut out| {
         std::io::Write::write_all(&mut out, &cursor.to_bytes())?;
         out.sync_all()
     });
     written
-        .and_then(|()| std::fs::rename(new, file))
-        .map_err(|error| CliError::file("cannot write", file, error))
+        .and_then(|()| std::fs::rename(temp_path, file))
+        .map_err(|error| CliError::file_io("cannot write", file, error))
 }
 
 /// Formats bytes as lowercase hexadecimal.
-pub(super) fn hex(key: &[u8]) -> String {
+pub(super) fn to_hex(key: &[u8]) -> String {
     key.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 /// Formats an event as one human-readable line.
-pub(super) fn line(event: &WatchEvent) -> String {
-    let time = event.at_ms.map_or_else(|| format!("{:24}", "-"), utc);
+pub(super) fn format_event(event: &WatchEvent) -> String {
+    let time = event.at_ms.map_or_else(|| format!("{:24}", "-"), format_rfc3339);
     if let WatchKind::Missed { changes, expiries } = event.kind {
-        let what = match (changes, expiries) {
+        let missed_events = match (changes, expiries) {
             (true, true) => "changes and expirations",
             (false, _) => "expirations",
             (true, false) => "changes",
         };
-        return format!("{time}  missed: some {what} in partition {} are unavailable", event.partition);
+        return format!(
+            "{time}  missed: some {missed_events} in partition {} are unavailable",
+            event.partition
+        );
     }
     let region = event.region.as_deref().unwrap_or("-");
-    let who = match (&event.principal, event.principal_unknown) {
+    let principal_label = match (&event.principal, event.principal_unknown) {
         (Some(principal), _) => principal.as_str(),
         (None, true) => "?",
         (None, false) => "-",
     };
-    format!("{time}  {region:4}  {}  {who}  {}", hex(&event.key), happened(&event.kind))
+    format!(
+        "{time}  {region:4}  {}  {principal_label}  {}",
+        to_hex(&event.key),
+        describe_event_kind(&event.kind)
+    )
 }
 
-fn happened(kind: &WatchKind) -> String {
+fn describe_event_kind(kind: &WatchKind) -> String {
     match kind {
-        WatchKind::Created(changed) => format!("created  {}", parts(changed)),
-        WatchKind::Changed(changed) => format!("changed  {}", parts(changed)),
+        WatchKind::Created(changed) => format!("created  {}", describe_changes(changed)),
+        WatchKind::Changed(changed) => format!("changed  {}", describe_changes(changed)),
         WatchKind::Rotated { without_grace, changed } => {
             let grace = if *without_grace { "with no grace period " } else { "" };
-            format!("rotated  {grace}{}", parts(changed))
+            format!("rotated  {grace}{}", describe_changes(changed))
         }
         WatchKind::Replayed => "replayed: an old session ID was used".to_owned(),
         WatchKind::LoggedOut { kept: None } => "logged out everywhere".to_owned(),
-        WatchKind::LoggedOut { kept: Some(key) } => format!("logged out everywhere except {}", hex(key)),
+        WatchKind::LoggedOut { kept: Some(key) } => format!("logged out everywhere except {}", to_hex(key)),
         WatchKind::Revoked { reason, .. } => format!("revoked  {reason}"),
         WatchKind::Expired { .. } => "expired".to_owned(),
         _ => "unknown event (from a newer release)".to_owned(),
@@ -90,7 +97,7 @@ fn happened(kind: &WatchKind) -> String {
     .to_owned()
 }
 
-fn parts(changed: &Changed) -> String {
+fn describe_changes(changed: &Changed) -> String {
     let mut parts = Vec::new();
     if changed.login_changed {
         let level = changed.login.as_ref().map(|login| format!(" level {}", login.level));
@@ -100,7 +107,7 @@ fn parts(changed: &Changed) -> String {
         let name = &attribute.name;
         parts.push(match &attribute.value {
             _ if attribute.removed => format!("-{name}"),
-            Some(value) => format!("{name}={}", session_view::text(value)),
+            Some(value) => format!("{name}={}", session_format::format_value(value)),
             None => name.clone(),
         });
     }
@@ -123,10 +130,10 @@ fn parts(changed: &Changed) -> String {
 /// Converts an event to the JSON object that `watch` and `archive` emit.
 pub(super) fn to_json(event: &WatchEvent) -> Json {
     let mut json = json!({
-        "event": word(&event.kind), "partition": event.partition, "namespace": event.namespace,
+        "event": event_name(&event.kind), "partition": event.partition, "namespace": event.namespace,
     });
     if !matches!(event.kind, WatchKind::Missed { .. }) {
-        json["key"] = hex(&event.key).into();
+        json["key"] = to_hex(&event.key).into();
         json["principal"] = event.principal.clone().into();
         json["principal_unknown"] = event.principal_unknown.into();
         json["at_ms"] = event.at_ms.into();
@@ -139,13 +146,13 @@ pub(super) fn to_json(event: &WatchEvent) -> Json {
             json["without_grace"] = (*without_grace).into();
             json["changed"] = changed_json(changed);
         }
-        WatchKind::LoggedOut { kept } => json["kept_key"] = kept.as_ref().map(|key| hex(key)).into(),
+        WatchKind::LoggedOut { kept } => json["kept_key"] = kept.as_ref().map(|key| to_hex(key)).into(),
         WatchKind::Revoked { reason, final_state } => {
             json["reason"] = reason.clone().into();
-            json["final_state"] = final_state.as_ref().map_or(Json::Null, session_view::to_json);
+            json["final_state"] = final_state.as_ref().map_or(Json::Null, session_format::to_json);
         }
         WatchKind::Expired { final_state } => {
-            json["final_state"] = final_state.as_ref().map_or(Json::Null, session_view::to_json);
+            json["final_state"] = final_state.as_ref().map_or(Json::Null, session_format::to_json);
         }
         WatchKind::Missed { changes, expiries } => {
             json["missed"] = json!({ "changes": changes, "expiries": expiries });
@@ -155,7 +162,7 @@ pub(super) fn to_json(event: &WatchEvent) -> Json {
     json
 }
 
-fn word(kind: &WatchKind) -> &'static str {
+fn event_name(kind: &WatchKind) -> &'static str {
     match kind {
         WatchKind::Created(_) => "created",
         WatchKind::Changed(_) => "changed",
@@ -172,7 +179,7 @@ fn word(kind: &WatchKind) -> &'static str {
 fn changed_json(changed: &Changed) -> Json {
     let members = |members: &[bytes::Bytes]| members.iter().map(|it| STANDARD.encode(it)).collect::<Vec<_>>();
     let attributes = changed.attributes.iter().map(|it| {
-        let value = it.value.as_ref().map(session_view::value_json);
+        let value = it.value.as_ref().map(session_format::value_json);
         json!({ "name": it.name, "removed": it.removed, "value": value })
     });
     let counters = changed.counters.iter().map(|it| json!({ "name": it.name, "sum": it.sum }));
@@ -191,7 +198,7 @@ fn changed_json(changed: &Changed) -> Json {
 #[cfg(test)]
 mod tests {
     use sojourn_client::{AttributeChange, CounterChange, Value};
-    use sojourn_toolkit::output::plain;
+    use sojourn_toolkit::output::escape_for_terminal;
 
     use super::*;
 
@@ -210,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_are_readable_and_values_draw_nothing() {
+    fn formats_event_and_escapes_control_characters() {
         let attribute = |name: &str, removed, value| AttributeChange { name: name.into(), removed, value };
         let changed = Changed {
             attributes: vec![
@@ -223,16 +230,16 @@ mod tests {
             login_changed: true,
             login: None,
         };
-        let line = plain(&line(&event(WatchKind::Changed(changed)))).into_owned();
+        let line = escape_for_terminal(&format_event(&event(WatchKind::Changed(changed)))).into_owned();
         let key = "ab".repeat(16);
-        let what = "login, cart=a\\u{1b}[2J, -old, plain, #n=3, {tags} +red";
-        assert_eq!(line, format!("1970-01-01T00:00:00.000Z  eu    {key}  ada  changed  {what}"));
+        let changes = "login, cart=a\\u{1b}[2J, -old, plain, #n=3, {tags} +red";
+        assert_eq!(line, format!("1970-01-01T00:00:00.000Z  eu    {key}  ada  changed  {changes}"));
     }
 
     #[test]
-    fn what_is_missed_names_its_partition_alone() {
+    fn missed_event_has_partition_but_no_key() {
         let missed = event(WatchKind::Missed { changes: true, expiries: false });
-        assert!(line(&missed).ends_with("missed: some changes in partition 3 are unavailable"));
+        assert!(format_event(&missed).ends_with("missed: some changes in partition 3 are unavailable"));
         let json = to_json(&missed);
         assert_eq!((json.get("key"), json["partition"].as_u64()), (None, Some(3)));
     }

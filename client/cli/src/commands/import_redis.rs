@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use redis::{Connection, IntoConnectionInfo, Pipeline, RedisConnectionInfo, RedisResult};
 use serde_json::json;
-use sojourn_node::security::password_in;
+use sojourn_node::security::extract_password;
 use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::host;
 use sojourn_toolkit::output::Output;
@@ -18,25 +18,25 @@ use tokio::time::Instant;
 use crate::args::ImportRedisArgs;
 
 /// The number of keys to request per `SCAN`, and to delete per `DEL`.
-const PAGE_ITEMS: usize = 500;
+const BATCH_SIZE: usize = 500;
 
 /// Expiry times that differ by at most this much count as equal, because request latency makes each
 /// measurement imprecise.
-const SLACK: Duration = Duration::from_secs(5);
+const EXPIRY_TOLERANCE: Duration = Duration::from_secs(5);
 
 /// The value of a Redis key, in one of the types that can be imported.
 #[derive(Clone, Debug, PartialEq)]
-enum Content {
+enum RedisValue {
     String(Vec<u8>),
     Hash(Vec<(Vec<u8>, Vec<u8>)>),
 }
 
 /// Key counts for one pass over the source.
 #[derive(Clone, Copy, Debug, Default)]
-struct Tally {
+struct PassStats {
     copied: u64,
     unchanged: u64,
-    ended: u64,
+    deleted: u64,
     /// The number of keys of unsupported types, such as lists and sets, in which session libraries do not
     /// store sessions.
     skipped: u64,
@@ -44,37 +44,41 @@ struct Tally {
 
 /// Copies the keys once or, with `--every`, repeatedly until Ctrl-C.
 pub(crate) async fn run(args: ImportRedisArgs, output: &Output) -> Result<(), CliError> {
-    let (is_over, progress) = (Arc::new(AtomicBool::new(false)), Progress::new(output));
-    let mut copy = Copy::connect(&args)?;
+    let is_interrupted = Arc::new(AtomicBool::new(false));
+    let progress = Progress::new(output);
+    let mut importer = RedisImporter::connect(&args)?;
     loop {
-        let (over, prefix) = (is_over.clone(), args.prefix.clone());
-        progress.step("scanning keys");
-        let (report, mut reports) = tokio::sync::watch::channel(Tally::default());
+        let interrupted = is_interrupted.clone();
+        let prefix = args.prefix.clone();
+        progress.set_step("scanning keys");
+        let (stats_tx, mut stats_rx) = tokio::sync::watch::channel(PassStats::default());
         // The Redis client blocks while it waits for replies, so it must not run in an async task.
         let pass = tokio::task::spawn_blocking(move || {
-            let tally = copy.pass(&prefix, &over, |tally| {
+            let stats = importer.run_pass(&prefix, &interrupted, |stats| {
                 // Sending fails only if the command is already exiting.
-                let _ = report.send(tally);
+                let _ = stats_tx.send(stats);
             });
-            (copy, tally)
+            (importer, stats)
         });
         tokio::pin!(pass);
-        let (next, tally) = loop {
+        let (returned_importer, stats) = loop {
             tokio::select! {
                 done = &mut pass => break done.map_err(|error| CliError::Failed(error.to_string()))?,
-                Ok(()) = reports.changed() => progress.step(told(*reports.borrow())),
-                _ = tokio::signal::ctrl_c(), if !is_over.load(Ordering::Relaxed) => is_over.store(true, Ordering::Relaxed),
+                Ok(()) = stats_rx.changed() => progress.set_step(format_stats(*stats_rx.borrow())),
+                _ = tokio::signal::ctrl_c(), if !is_interrupted.load(Ordering::Relaxed) => is_interrupted.store(true, Ordering::Relaxed),
             }
         };
-        let tally = tally.map_err(failed)?;
-        copy = next;
-        output.line(told(tally));
-        let Tally { copied, unchanged, ended, skipped } = tally;
-        output.json_line(
-            &json!({ "copied": copied, "unchanged": unchanged, "ended": ended, "skipped": skipped }),
+        let stats = stats.map_err(redis_to_cli_error)?;
+        importer = returned_importer;
+        output.print_line(format_stats(stats));
+        let PassStats { copied, unchanged, deleted, skipped } = stats;
+        output.print_json_line(
+            &json!({ "copied": copied, "unchanged": unchanged, "ended": deleted, "skipped": skipped }),
         );
-        let Some(pause) = args.every.filter(|_| !is_over.load(Ordering::Relaxed)) else { return Ok(()) };
-        progress.step(format!("{}; waiting", told(tally)));
+        let Some(pause) = args.every.filter(|_| !is_interrupted.load(Ordering::Relaxed)) else {
+            return Ok(());
+        };
+        progress.set_step(format!("{}; waiting", format_stats(stats)));
         tokio::select! {
             () = tokio::time::sleep(pause) => {}
             _ = tokio::signal::ctrl_c() => return Ok(()),
@@ -82,13 +86,13 @@ pub(crate) async fn run(args: ImportRedisArgs, output: &Output) -> Result<(), Cl
     }
 }
 
-fn told(tally: Tally) -> String {
-    let Tally { copied, unchanged, ended, skipped } = tally;
+fn format_stats(stats: PassStats) -> String {
+    let PassStats { copied, unchanged, deleted, skipped } = stats;
     let skipped = if skipped > 0 { format!(", {skipped} skipped (unsupported type)") } else { String::new() };
-    format!("{copied} copied, {unchanged} unchanged, {ended} deleted{skipped}")
+    format!("{copied} copied, {unchanged} unchanged, {deleted} deleted{skipped}")
 }
 
-fn failed(error: redis::RedisError) -> CliError {
+fn redis_to_cli_error(error: redis::RedisError) -> CliError {
     match error.is_io_error() || error.is_connection_refusal() {
         true => CliError::Unreachable(error.to_string()),
         false => CliError::Failed(error.to_string()),
@@ -96,53 +100,60 @@ fn failed(error: redis::RedisError) -> CliError {
 }
 
 /// Copies keys from a Redis server to Sojourn, and remembers them so that later passes send only changes.
-struct Copy {
-    from: Connection,
-    to: Connection,
+struct RedisImporter {
+    source: Connection,
+    target: Connection,
     /// The keys that the last complete pass saw at the source.
-    known: HashMap<Vec<u8>, Known>,
+    previous_pass: HashMap<Vec<u8>, KeySnapshot>,
 }
 
 /// The value hash and expiry of a source key when it was last read.
 #[derive(Clone, Copy)]
-struct Known {
-    hash: blake3::Hash,
+struct KeySnapshot {
+    value_hash: blake3::Hash,
     /// When the key expires unless its TTL is extended, or `None` if it has no TTL.
-    ends: Option<Instant>,
+    expires_at: Option<Instant>,
 }
 
-impl Known {
+impl KeySnapshot {
     /// Returns whether this snapshot expires no earlier than `other`, within `EXPIRY_TOLERANCE`.
-    fn ends_as_late_as(&self, other: &Self) -> bool {
-        match (self.ends, other.ends) {
-            (Some(own), Some(other)) => own + SLACK >= other,
-            (own, _) => own.is_none(),
+    fn expires_no_earlier_than(&self, other: &Self) -> bool {
+        match (self.expires_at, other.expires_at) {
+            (Some(expiry), Some(other)) => expiry + EXPIRY_TOLERANCE >= other,
+            (expiry, _) => expiry.is_none(),
         }
     }
 }
 
-impl Copy {
+impl RedisImporter {
     fn connect(args: &ImportRedisArgs) -> Result<Self, CliError> {
-        let from = connect(&args.from, args.database, args.from_password_file.as_deref())?;
-        let to = connect(&args.to, args.database, args.to_password_file.as_deref())?;
-        Ok(Self { from, to, known: HashMap::new() })
+        let source = connect(&args.from, args.database, args.from_password_file.as_deref())?;
+        let target = connect(&args.to, args.database, args.to_password_file.as_deref())?;
+        Ok(Self { source, target, previous_pass: HashMap::new() })
     }
 
     /// Copies all new and changed keys that start with `prefix`. Then deletes from the target the keys that
     /// were deleted at the source since the previous pass.
-    fn pass(&mut self, prefix: &str, is_over: &AtomicBool, report: impl Fn(Tally)) -> RedisResult<Tally> {
-        let (mut tally, mut cursor, mut seen) = (Tally::default(), 0_u64, HashMap::new());
+    fn run_pass(
+        &mut self,
+        prefix: &str,
+        is_interrupted: &AtomicBool,
+        report_progress: impl Fn(PassStats),
+    ) -> RedisResult<PassStats> {
+        let mut stats = PassStats::default();
+        let mut cursor = 0_u64;
+        let mut seen = HashMap::new();
         loop {
             let mut scan = redis::cmd("SCAN");
-            scan.arg(cursor).arg("MATCH").arg(pattern(prefix)).arg("COUNT").arg(PAGE_ITEMS);
-            let (next, keys): (u64, Vec<Vec<u8>>) = scan.query(&mut self.from)?;
-            self.copy(&keys, &mut seen, &mut tally)?;
-            report(tally);
-            cursor = next;
+            scan.arg(cursor).arg("MATCH").arg(prefix_pattern(prefix)).arg("COUNT").arg(BATCH_SIZE);
+            let (next_cursor, keys): (u64, Vec<Vec<u8>>) = scan.query(&mut self.source)?;
+            self.copy_batch(&keys, &mut seen, &mut stats)?;
+            report_progress(stats);
+            cursor = next_cursor;
             // Skip the deletions after an incomplete scan, because the keys that were not scanned would look
             // deleted.
-            if is_over.load(Ordering::Relaxed) {
-                return Ok(tally);
+            if is_interrupted.load(Ordering::Relaxed) {
+                return Ok(stats);
             }
             if cursor == 0 {
                 break;
@@ -150,105 +161,109 @@ impl Copy {
         }
         // Do not delete keys that merely expired at the source. They expire at the target too, unless they
         // are already in use there.
-        let (now, known) = (host::now(), self.known.iter());
-        let gone =
-            known.filter(|(key, known)| !seen.contains_key(*key) && known.ends.is_none_or(|ends| ends > now));
-        let gone: Vec<Vec<u8>> = gone.map(|(key, _)| key.clone()).collect();
-        for page in gone.chunks(PAGE_ITEMS) {
-            tally.ended += redis::cmd("DEL").arg(page).query::<u64>(&mut self.to)?;
+        let now = host::now();
+        let known = self.previous_pass.iter();
+        let deleted_keys = known.filter(|(key, known)| {
+            !seen.contains_key(*key) && known.expires_at.is_none_or(|ends| ends > now)
+        });
+        let deleted_keys: Vec<Vec<u8>> = deleted_keys.map(|(key, _)| key.clone()).collect();
+        for page in deleted_keys.chunks(BATCH_SIZE) {
+            stats.deleted += redis::cmd("DEL").arg(page).query::<u64>(&mut self.target)?;
         }
-        self.known = seen;
-        Ok(tally)
+        self.previous_pass = seen;
+        Ok(stats)
     }
 
-    fn copy(
+    fn copy_batch(
         &mut self,
         keys: &[Vec<u8>],
-        seen: &mut HashMap<Vec<u8>, Known>,
-        tally: &mut Tally,
+        seen: &mut HashMap<Vec<u8>, KeySnapshot>,
+        stats: &mut PassStats,
     ) -> RedisResult<()> {
-        let types: Vec<String> = ask(&mut self.from, "TYPE", keys)?;
-        let of = |kind: &str| -> Vec<Vec<u8>> {
+        let types: Vec<String> = query_each_key(&mut self.source, "TYPE", keys)?;
+        let keys_of_type = |kind: &str| -> Vec<Vec<u8>> {
             keys.iter().zip(&types).filter(|(_, it)| *it == kind).map(|(key, _)| key.clone()).collect()
         };
-        let (strings, hashes) = (of("string"), of("hash"));
+        let strings = keys_of_type("string");
+        let hashes = keys_of_type("hash");
         // A key that has just expired has the type "none", and does not count as skipped.
         let others = types.iter().filter(|kind| !["string", "hash", "none"].contains(&kind.as_str()));
-        tally.skipped += others.count() as u64;
-        let values: Vec<Option<Vec<u8>>> = ask(&mut self.from, "GET", &strings)?;
-        let fields: Vec<Vec<(Vec<u8>, Vec<u8>)>> = ask(&mut self.from, "HGETALL", &hashes)?;
-        let strings = strings.into_iter().zip(values.into_iter().map(|value| value.map(Content::String)));
-        let hashes = hashes.into_iter().zip(fields.into_iter().map(|fields| Some(Content::Hash(fields))));
-        let found: Vec<(Vec<u8>, Content)> =
+        stats.skipped += others.count() as u64;
+        let values: Vec<Option<Vec<u8>>> = query_each_key(&mut self.source, "GET", &strings)?;
+        let fields: Vec<Vec<(Vec<u8>, Vec<u8>)>> = query_each_key(&mut self.source, "HGETALL", &hashes)?;
+        let strings = strings.into_iter().zip(values.into_iter().map(|value| value.map(RedisValue::String)));
+        let hashes = hashes.into_iter().zip(fields.into_iter().map(|fields| Some(RedisValue::Hash(fields))));
+        let current: Vec<(Vec<u8>, RedisValue)> =
             strings.chain(hashes).filter_map(|(key, content)| Some((key, content?))).collect();
-        let names: Vec<Vec<u8>> = found.iter().map(|(key, _)| key.clone()).collect();
-        let left_ms: Vec<i64> = ask(&mut self.from, "PTTL", &names)?;
-        let (now, mut writes) = (host::now(), redis::pipe());
-        for ((key, content), left_ms) in found.into_iter().zip(left_ms) {
+        let names: Vec<Vec<u8>> = current.iter().map(|(key, _)| key.clone()).collect();
+        let ttl_ms: Vec<i64> = query_each_key(&mut self.source, "PTTL", &names)?;
+        let now = host::now();
+        let mut writes = redis::pipe();
+        for ((key, content), ttl_ms) in current.into_iter().zip(ttl_ms) {
             // The key has expired since it was read. `PTTL` returns -2 for a missing key, and -1 for a key
             // without a TTL.
-            if left_ms == -2 || left_ms == 0 {
+            if ttl_ms == -2 || ttl_ms == 0 {
                 continue;
             }
-            let ends = u64::try_from(left_ms).ok().map(|left_ms| now + Duration::from_millis(left_ms));
-            let found = Known { hash: hash(&content), ends };
-            match self.known.get(&key).filter(|known| known.hash == found.hash) {
+            let expires_at = u64::try_from(ttl_ms).ok().map(|ttl_ms| now + Duration::from_millis(ttl_ms));
+            let current = KeySnapshot { value_hash: hash_value(&content), expires_at };
+            match self.previous_pass.get(&key).filter(|known| known.value_hash == current.value_hash) {
                 Some(known) => {
-                    tally.unchanged += 1;
+                    stats.unchanged += 1;
                     // Update the TTL only if the source has extended it, because the key may already be in
                     // use at the target.
-                    if !known.ends_as_late_as(&found) && left_ms > 0 {
-                        writes.cmd("PEXPIRE").arg(&key).arg(left_ms).ignore();
+                    if !known.expires_no_earlier_than(&current) && ttl_ms > 0 {
+                        writes.cmd("PEXPIRE").arg(&key).arg(ttl_ms).ignore();
                     }
                 }
                 None => {
-                    tally.copied += 1;
-                    write(&mut writes, &key, &content, left_ms);
+                    stats.copied += 1;
+                    queue_key_write(&mut writes, &key, &content, ttl_ms);
                 }
             }
-            seen.insert(key, found);
+            seen.insert(key, current);
         }
-        if writes.is_empty() { Ok(()) } else { writes.query(&mut self.to) }
+        if writes.is_empty() { Ok(()) } else { writes.query(&mut self.target) }
     }
 }
 
-fn write(writes: &mut Pipeline, key: &[u8], content: &Content, left_ms: i64) {
+fn queue_key_write(writes: &mut Pipeline, key: &[u8], content: &RedisValue, ttl_ms: i64) {
     match content {
-        Content::String(value) => {
+        RedisValue::String(value) => {
             let set = writes.cmd("SET").arg(key).arg(value);
-            if left_ms > 0 {
-                set.arg("PX").arg(left_ms);
+            if ttl_ms > 0 {
+                set.arg("PX").arg(ttl_ms);
             }
             set.ignore();
         }
-        Content::Hash(fields) => {
+        RedisValue::Hash(fields) => {
             let set = writes.cmd("HSET").arg(key);
             for (name, value) in fields {
                 set.arg(name).arg(value);
             }
             set.ignore();
-            if left_ms > 0 {
-                writes.cmd("PEXPIRE").arg(key).arg(left_ms).ignore();
+            if ttl_ms > 0 {
+                writes.cmd("PEXPIRE").arg(key).arg(ttl_ms).ignore();
             }
         }
     }
 }
 
-fn hash(content: &Content) -> blake3::Hash {
+fn hash_value(content: &RedisValue) -> blake3::Hash {
     let mut hasher = blake3::Hasher::new();
-    let mut put = |bytes: &[u8]| {
+    let mut hash_bytes = |bytes: &[u8]| {
         // The length prefix keeps different splits of the same bytes from hashing alike.
         hasher.update(&(bytes.len() as u64).to_be_bytes()).update(bytes);
     };
     match content {
-        Content::String(value) => put(value),
-        Content::Hash(fields) => {
+        RedisValue::String(value) => hash_bytes(value),
+        RedisValue::Hash(fields) => {
             // Redis returns the fields in no particular order.
             let mut fields: Vec<_> = fields.iter().collect();
             fields.sort();
             for (name, value) in fields {
-                put(name);
-                put(value);
+                hash_bytes(name);
+                hash_bytes(value);
             }
         }
     }
@@ -256,7 +271,7 @@ fn hash(content: &Content) -> blake3::Hash {
 }
 
 /// Runs `command` for each key in one pipelined round trip, and returns the replies in order.
-fn ask<T: redis::FromRedisValue>(
+fn query_each_key<T: redis::FromRedisValue>(
     connection: &mut Connection,
     command: &str,
     keys: &[Vec<u8>],
@@ -264,16 +279,16 @@ fn ask<T: redis::FromRedisValue>(
     if keys.is_empty() {
         return Ok(Vec::new());
     }
-    let mut questions = redis::pipe();
+    let mut pipeline = redis::pipe();
     for key in keys {
-        questions.cmd(command).arg(key);
+        pipeline.cmd(command).arg(key);
     }
-    questions.query(connection)
+    pipeline.query(connection)
 }
 
 /// Returns the `SCAN` pattern that matches all keys starting with `prefix`. Escapes any glob characters in
 /// the prefix.
-fn pattern(prefix: &str) -> String {
+fn prefix_pattern(prefix: &str) -> String {
     let mut pattern = String::new();
     for character in prefix.chars() {
         if r"*?[]\^-".contains(character) {
@@ -285,7 +300,7 @@ fn pattern(prefix: &str) -> String {
 }
 
 fn connect(address: &str, database: i64, password_file: Option<&Path>) -> Result<Connection, CliError> {
-    let unusable = |error: redis::RedisError| CliError::Usage(format!("{address}: {error}"));
+    let invalid_address = |error: redis::RedisError| CliError::Usage(format!("{address}: {error}"));
     if address.contains('@') || address.contains("://") {
         let usage = "specify the Redis server as HOST:PORT, and pass its password with --from-password-file \
                      or --to-password-file";
@@ -294,11 +309,11 @@ fn connect(address: &str, database: i64, password_file: Option<&Path>) -> Result
     let mut settings = RedisConnectionInfo::default().set_db(database);
     if let Some(file) = password_file {
         let text =
-            sojourn_files::text::read(file).map_err(|error| CliError::file("cannot read", file, error))?;
-        settings = settings.set_password(password_in(&text));
+            sojourn_files::text::read(file).map_err(|error| CliError::file_io("cannot read", file, error))?;
+        settings = settings.set_password(extract_password(&text));
     }
-    let info = format!("redis://{address}").into_connection_info().map_err(unusable)?;
-    let client = redis::Client::open(info.set_redis_settings(settings)).map_err(unusable)?;
+    let info = format!("redis://{address}").into_connection_info().map_err(invalid_address)?;
+    let client = redis::Client::open(info.set_redis_settings(settings)).map_err(invalid_address)?;
     client.get_connection().map_err(|error| CliError::Unreachable(format!("{address}: {error}")))
 }
 
@@ -307,17 +322,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_prefix_is_no_pattern() {
-        assert_eq!(pattern("sess:"), "sess:*");
-        assert_eq!(pattern("a*[b]\\"), "a\\*\\[b\\]\\\\*");
+    fn escapes_glob_characters_in_prefix() {
+        assert_eq!(prefix_pattern("sess:"), "sess:*");
+        assert_eq!(prefix_pattern("a*[b]\\"), "a\\*\\[b\\]\\\\*");
     }
 
     #[test]
-    fn the_order_of_fields_is_no_change() {
+    fn value_hash_ignores_field_order() {
         let field = |name: &str| (name.as_bytes().to_vec(), b"1".to_vec());
-        let (one, other) =
-            (Content::Hash(vec![field("a"), field("b")]), Content::Hash(vec![field("b"), field("a")]));
-        assert_eq!(hash(&one), hash(&other));
-        assert_ne!(hash(&one), hash(&Content::Hash(vec![field("a")])));
+        let one = RedisValue::Hash(vec![field("a"), field("b")]);
+        let other = RedisValue::Hash(vec![field("b"), field("a")]);
+        assert_eq!(hash_value(&one), hash_value(&other));
+        assert_ne!(hash_value(&one), hash_value(&RedisValue::Hash(vec![field("a")])));
     }
 }

@@ -4,55 +4,60 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 use sojourn_client::cluster_types::{DiskKey, GetStatusResponse};
-use sojourn_toolkit::cluster::{NodeView, Place, views_of};
+use sojourn_toolkit::cluster::{ClusterLocation, NodeView, fetch_member_views};
 use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::output::{Output, Table};
 
-use super::members::TIMEOUT;
+use super::members::REQUEST_TIMEOUT;
 use crate::args::KeysCommand;
-use crate::times::moment;
+use crate::time_format::format_datetime;
 
 /// Prints each node's keys and certificate expiry, and warns about unfinished key rotations.
-pub(crate) async fn run(place: &Place, command: KeysCommand, output: &Output) -> Result<(), CliError> {
+pub(crate) async fn run(
+    target: &ClusterLocation,
+    command: KeysCommand,
+    output: &Output,
+) -> Result<(), CliError> {
     let KeysCommand::Status = command;
-    let views = views_of(place, TIMEOUT, false).await?;
+    let views = fetch_member_views(target, REQUEST_TIMEOUT, false).await?;
     let mut table =
         Table::new(["NODE", "REGION", "CLUSTER KEY", "DISK KEY", "ID KEYS", "CERTIFICATE EXPIRES"]);
     for view in &views {
-        let told = view.status.as_ref().map(cells).unwrap_or_default();
-        let [cluster_key, disk_key, id_keys, good_until] = told;
+        let statuses = view.status.as_ref().map(key_table_cells).unwrap_or_default();
+        let [cluster_key, disk_key, id_keys, cert_expiry] = statuses;
         let node = &view.node;
-        table.row([node.name.clone(), node.region.clone(), cluster_key, disk_key, id_keys, good_until]);
+        table.add_row([node.name.clone(), node.region.clone(), cluster_key, disk_key, id_keys, cert_expiry]);
     }
-    output.table(&table);
-    let silent = views.iter().filter_map(|view| Some((&view.node.name, view.status.as_ref().err()?)));
-    silent.for_each(|(name, error)| output.line(format!("{name}: {error}")));
-    if views.iter().any(|view| disk_key_of(view) == Some(DiskKey::OwnAndPrevious)) {
-        output.line(
+    output.print_table(&table);
+    let unreachable_nodes =
+        views.iter().filter_map(|view| Some((&view.node.name, view.status.as_ref().err()?)));
+    unreachable_nodes.for_each(|(name, error)| output.print_line(format!("{name}: {error}")));
+    if views.iter().any(|view| reported_disk_key(view) == Some(DiskKey::OwnAndPrevious)) {
+        output.print_line(
             "a rotated disk key is still configured: remove keys.previous_disk_key_file and delete that file",
         );
     }
-    let told: Vec<_> =
+    let statuses: Vec<_> =
         views.iter().filter_map(|view| Some((view.node.name.as_str(), view.status.as_ref().ok()?))).collect();
-    unknown_id_keys(&told).into_iter().for_each(|line| output.line(line));
-    output.json(&json!({ "nodes": views.iter().map(view_json).collect::<Vec<_>>() }));
+    missing_id_key_warnings(&statuses).into_iter().for_each(|line| output.print_line(line));
+    output.print_json(&json!({ "nodes": views.iter().map(view_json).collect::<Vec<_>>() }));
     Ok(())
 }
 
-fn disk_key_of(view: &NodeView) -> Option<DiskKey> {
+fn reported_disk_key(view: &NodeView) -> Option<DiskKey> {
     view.status.as_ref().ok().map(GetStatusResponse::disk_key)
 }
 
 /// Returns a warning for each ID key that is used for new sessions but is missing on some nodes. Those nodes
 /// would not find the new sessions.
-fn unknown_id_keys(told: &[(&str, &GetStatusResponse)]) -> Vec<String> {
+fn missing_id_key_warnings(statuses: &[(&str, &GetStatusResponse)]) -> Vec<String> {
     // A node lists the key that it uses for new sessions first.
-    let current = told.iter().filter_map(|(_, status)| status.id_key_fingerprints.first());
+    let current = statuses.iter().filter_map(|(_, status)| status.id_key_fingerprints.first());
     let current: BTreeSet<&String> = current.collect();
     let lines = current.into_iter().filter_map(|key| {
         let lacks = |status: &GetStatusResponse| !status.id_key_fingerprints.contains(key);
         let without: Vec<_> =
-            told.iter().filter(|(_, status)| lacks(status)).map(|(name, _)| *name).collect();
+            statuses.iter().filter(|(_, status)| lacks(status)).map(|(name, _)| *name).collect();
         let names = without.join(", ");
         (!without.is_empty()).then(|| {
             format!(
@@ -64,17 +69,17 @@ fn unknown_id_keys(told: &[(&str, &GetStatusResponse)]) -> Vec<String> {
     lines.collect()
 }
 
-fn cells(status: &GetStatusResponse) -> [String; 4] {
-    let good_until = match status.certificate_expires_at_ms {
+fn key_table_cells(status: &GetStatusResponse) -> [String; 4] {
+    let cert_expiry = match status.certificate_expires_at_ms {
         0 => String::new(),
-        at_ms => moment(at_ms),
+        at_ms => format_datetime(at_ms),
     };
     let id_keys = status.id_key_fingerprints.join(" ");
-    [status.key_fingerprint.clone(), name(status.disk_key()).to_owned(), id_keys, good_until]
+    [status.key_fingerprint.clone(), disk_key_label(status.disk_key()).to_owned(), id_keys, cert_expiry]
 }
 
 /// Returns a short label for the kind of key that encrypts a node's disk.
-fn name(key: DiskKey) -> &'static str {
+fn disk_key_label(key: DiskKey) -> &'static str {
     match key {
         DiskKey::Unspecified => "unknown",
         DiskKey::Cluster => "cluster",
@@ -88,7 +93,7 @@ fn view_json(view: &NodeView) -> Value {
     match &view.status {
         Ok(status) => json!({
             "name": node.name, "region": node.region, "key_fingerprint": status.key_fingerprint,
-            "disk_key": name(status.disk_key()), "id_key_fingerprints": status.id_key_fingerprints,
+            "disk_key": disk_key_label(status.disk_key()), "id_key_fingerprints": status.id_key_fingerprints,
             "certificate_expires_at_ms": status.certificate_expires_at_ms,
         }),
         Err(error) => json!({ "name": node.name, "region": node.region, "error": error }),
@@ -100,25 +105,29 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_of_an_earlier_release_tells_less() {
+    fn tolerates_fields_missing_from_older_releases() {
         let status =
             GetStatusResponse { key_fingerprint: "00ff-1234".into(), ..GetStatusResponse::default() };
-        assert_eq!(cells(&status), ["00ff-1234", "unknown", "", ""]);
+        assert_eq!(key_table_cells(&status), ["00ff-1234", "unknown", "", ""]);
         let disk_key = DiskKey::Own.into();
         let status = GetStatusResponse { disk_key, certificate_expires_at_ms: 1_800_000_000_000, ..status };
-        assert_eq!(cells(&status)[1], "own");
-        assert!(cells(&status)[3].starts_with("2027-01-15"), "{:?}", cells(&status));
+        assert_eq!(key_table_cells(&status)[1], "own");
+        assert!(key_table_cells(&status)[3].starts_with("2027-01-15"), "{:?}", key_table_cells(&status));
     }
 
     #[test]
-    fn nodes_that_would_not_find_new_sessions_are_named() {
-        let of = |keys: &[&str]| GetStatusResponse {
+    fn warns_about_nodes_missing_current_id_key() {
+        let status_with_keys = |keys: &[&str]| GetStatusResponse {
             id_key_fingerprints: keys.iter().map(|key| (*key).to_owned()).collect(),
             ..GetStatusResponse::default()
         };
-        let (old, both, new) = (of(&["old"]), of(&["old", "new"]), of(&["new", "old"]));
-        assert!(unknown_id_keys(&[("eu-1", &both), ("eu-2", &new), ("us-1", &both)]).is_empty());
-        let lines = unknown_id_keys(&[("eu-1", &old), ("eu-2", &new), ("us-1", &old)]);
+        let (old, both, new) = (
+            status_with_keys(&["old"]),
+            status_with_keys(&["old", "new"]),
+            status_with_keys(&["new", "old"]),
+        );
+        assert!(missing_id_key_warnings(&[("eu-1", &both), ("eu-2", &new), ("us-1", &both)]).is_empty());
+        let lines = missing_id_key_warnings(&[("eu-1", &old), ("eu-2", &new), ("us-1", &old)]);
         assert!(lines.len() == 1 && lines[0].starts_with("eu-1, us-1: missing ID key new"), "{lines:?}");
     }
 }

@@ -9,10 +9,10 @@ macro_rules! with_write_levels {
     ($call:expr, $write:expr) => {{
         let (mut call, write): (_, sojourn_toolkit::args::levels::WriteArgs) = ($call, $write);
         if let Some(level) = write.consistency {
-            call = call.consistency($crate::commands::levels::write_level(level));
+            call = call.consistency($crate::commands::levels::to_write_consistency(level));
         }
         if let Some(level) = write.durability {
-            call = call.durability($crate::commands::levels::durability(level));
+            call = call.durability($crate::commands::levels::to_durability(level));
         }
         call
     }};
@@ -21,7 +21,7 @@ macro_rules! with_write_levels {
 pub(super) use with_write_levels;
 
 /// Converts the consistency level argument of a read to the client library's type.
-pub(super) fn read_level(level: ReadLevel) -> Consistency {
+pub(super) fn to_read_consistency(level: ReadLevel) -> Consistency {
     match level {
         ReadLevel::LocalOne => Consistency::LocalOne,
         ReadLevel::LocalQuorum => Consistency::LocalQuorum,
@@ -30,7 +30,7 @@ pub(super) fn read_level(level: ReadLevel) -> Consistency {
 }
 
 /// Converts the durability argument to the client library's type.
-pub(super) fn durability(level: DurabilityLevel) -> Durability {
+pub(super) fn to_durability(level: DurabilityLevel) -> Durability {
     match level {
         DurabilityLevel::Buffered => Durability::Buffered,
         DurabilityLevel::Synced => Durability::Synced,
@@ -38,7 +38,7 @@ pub(super) fn durability(level: DurabilityLevel) -> Durability {
 }
 
 /// Converts the consistency level argument of a write to the client library's type.
-pub(super) fn write_level(level: Level) -> Consistency {
+pub(super) fn to_write_consistency(level: Level) -> Consistency {
     match level {
         Level::LocalOne => Consistency::LocalOne,
         Level::LocalQuorum => Consistency::LocalQuorum,

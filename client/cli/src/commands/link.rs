@@ -1,7 +1,7 @@
 //! The `sojourn link` command, which controls the emulated network between the regions of a local cluster.
 
-use sojourn_toolkit::cluster::control::{Answer, Request, send};
-use sojourn_toolkit::cluster::{ClusterState, LinkReport, Place};
+use sojourn_toolkit::cluster::control::{ControlRequest, ControlResponse, send};
+use sojourn_toolkit::cluster::{ClusterLocation, ClusterState, LinkReport};
 use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::output::{Output, Table, human_bytes};
 use sojourn_toolkit::wan::LinkMode;
@@ -9,22 +9,29 @@ use sojourn_toolkit::wan::LinkMode;
 use crate::args::LinkCommand;
 
 /// Cuts or heals links if requested, and then prints the state of all links.
-pub(crate) async fn run(place: &Place, command: LinkCommand, output: &Output) -> Result<(), CliError> {
-    let dir = place.dir()?;
-    for request in requests(&ClusterState::read(dir)?, command)? {
+pub(crate) async fn run(
+    target: &ClusterLocation,
+    command: LinkCommand,
+    output: &Output,
+) -> Result<(), CliError> {
+    let dir = target.local_dir()?;
+    for request in build_control_requests(&ClusterState::read(dir)?, command)? {
         send(dir, &request).await?;
     }
-    if let Answer::Links(links) = send(dir, &Request::Links).await? {
-        print(&links, output);
+    if let ControlResponse::Links(links) = send(dir, &ControlRequest::Links).await? {
+        print_links(&links, output);
     }
     Ok(())
 }
 
-fn requests(state: &ClusterState, command: LinkCommand) -> Result<Vec<Request>, CliError> {
+fn build_control_requests(
+    state: &ClusterState,
+    command: LinkCommand,
+) -> Result<Vec<ControlRequest>, CliError> {
     let set = |from: &str, to: &str, one_way, mode| {
         state.check_region(from)?;
         state.check_region(to)?;
-        Ok(Request::SetLink { from: from.to_owned(), to: to.to_owned(), one_way, mode })
+        Ok(ControlRequest::SetLink { from: from.to_owned(), to: to.to_owned(), one_way, mode })
     };
     let set_all = |region: &str, mode| {
         state.check_region(region)?;
@@ -44,12 +51,12 @@ fn requests(state: &ClusterState, command: LinkCommand) -> Result<Vec<Request>, 
         LinkCommand::Heal { from: Some(from), to: Some(to), .. } => {
             Ok(vec![set(&from, &to, false, LinkMode::Up)?])
         }
-        LinkCommand::Heal { .. } => Ok(vec![Request::HealAll]),
+        LinkCommand::Heal { .. } => Ok(vec![ControlRequest::HealAll]),
         LinkCommand::List => Ok(Vec::new()),
     }
 }
 
-fn print(links: &[LinkReport], output: &Output) {
+fn print_links(links: &[LinkReport], output: &Output) {
     let mut table = Table::new(["FROM", "TO", "STATE", "LATENCY", "JITTER", "BANDWIDTH", "TRANSFERRED"]);
     for link in links {
         let state = match link.mode {
@@ -60,7 +67,7 @@ fn print(links: &[LinkReport], output: &Output) {
         let bandwidth = link
             .bandwidth_bytes
             .map_or_else(|| "unlimited".to_owned(), |bytes| format!("{}/s", human_bytes(bytes)));
-        table.row([
+        table.add_row([
             link.from.clone(),
             link.to.clone(),
             state.to_owned(),
@@ -70,6 +77,6 @@ fn print(links: &[LinkReport], output: &Output) {
             human_bytes(link.bytes_total),
         ]);
     }
-    output.table(&table);
-    output.json(&links);
+    output.print_table(&table);
+    output.print_json(&links);
 }

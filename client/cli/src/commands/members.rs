@@ -4,26 +4,29 @@ use std::time::Duration;
 
 use serde_json::json;
 use sojourn_client::cluster_types::{Member, NodeState};
-use sojourn_toolkit::cluster::{Place, client, client_of};
+use sojourn_toolkit::cluster::{ClusterLocation, connect_to_region, connect_via_node};
 use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::output::{Output, Table};
 
 use crate::args::NodeName;
 
 /// How long to wait for a node's response.
-pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Connects to the named node or, if no node is named, to the first node that responds.
-pub(super) async fn connect(place: &Place, name: &NodeName) -> Result<sojourn_client::Client, CliError> {
-    let state = place.state().await?;
+pub(super) async fn connect(
+    target: &ClusterLocation,
+    name: &NodeName,
+) -> Result<sojourn_client::Client, CliError> {
+    let state = target.load_state().await?;
     match &name.node {
-        Some(node) => client_of(&state, state.node(node)?, TIMEOUT).await,
-        None => client(&state, None, TIMEOUT).await,
+        Some(node) => connect_via_node(&state, state.node(node)?, REQUEST_TIMEOUT).await,
+        None => connect_to_region(&state, None, REQUEST_TIMEOUT).await,
     }
 }
 
 /// Returns the lowercase name of a protobuf `NodeState` value, such as "active".
-pub(crate) fn state_name(state: i32) -> &'static str {
+pub(crate) fn node_state_name(state: i32) -> &'static str {
     match NodeState::try_from(state) {
         Ok(NodeState::Joining) => "joining",
         Ok(NodeState::Active) => "active",
@@ -34,12 +37,12 @@ pub(crate) fn state_name(state: i32) -> &'static str {
 }
 
 /// Prints the cluster's members and the membership epoch.
-pub(crate) async fn run(place: &Place, args: &NodeName, output: &Output) -> Result<(), CliError> {
-    let answer = connect(place, args).await?.members().await?;
+pub(crate) async fn run(target: &ClusterLocation, args: &NodeName, output: &Output) -> Result<(), CliError> {
+    let response = connect(target, args).await?.members().await?;
     let mut table = Table::new(["ID", "NODE", "REGION", "ADDRESS", "WEIGHT", "STATE", "VOTER"]);
-    for member in &answer.members {
+    for member in &response.members {
         let voter = if member.voter { "yes" } else { "no" };
-        table.row([
+        table.add_row([
             member.replica_id.to_string(),
             member.name.clone(),
             if member.zone.is_empty() {
@@ -49,21 +52,23 @@ pub(crate) async fn run(place: &Place, args: &NodeName, output: &Output) -> Resu
             },
             member.address.clone(),
             member.weight.to_string(),
-            state_name(member.state).to_owned(),
+            node_state_name(member.state).to_owned(),
             voter.to_owned(),
         ]);
     }
-    output.table(&table);
-    output.line(format!("cluster {}, epoch {}", answer.cluster_id, answer.epoch));
-    let members: Vec<_> = answer.members.iter().map(member_json).collect();
-    output.json(&json!({ "cluster_id": answer.cluster_id, "epoch": answer.epoch, "members": members }));
+    output.print_table(&table);
+    output.print_line(format!("cluster {}, epoch {}", response.cluster_id, response.epoch));
+    let members: Vec<_> = response.members.iter().map(member_json).collect();
+    output.print_json(
+        &json!({ "cluster_id": response.cluster_id, "epoch": response.epoch, "members": members }),
+    );
     Ok(())
 }
 
 fn member_json(member: &Member) -> serde_json::Value {
     json!({
         "replica_id": member.replica_id, "name": member.name, "region": member.region,
-        "address": member.address, "weight": member.weight, "state": state_name(member.state),
+        "address": member.address, "weight": member.weight, "state": node_state_name(member.state),
         "voter": member.voter, "zone": member.zone,
     })
 }

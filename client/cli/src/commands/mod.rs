@@ -21,7 +21,7 @@ pub(crate) mod principal;
 mod receipt;
 pub(crate) mod region;
 pub(crate) mod session;
-mod session_view;
+mod session_format;
 pub(crate) mod status;
 pub(crate) mod up;
 mod up_table;

@@ -7,46 +7,46 @@ use serde_json::json;
 use sojourn_client::Client;
 use sojourn_client::directory_types::Policy;
 use sojourn_toolkit::args::levels::WriteArgs;
-use sojourn_toolkit::cluster::{Place, reach};
+use sojourn_toolkit::cluster::{ClusterLocation, connect_from_args};
 use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::output::{Output, Table};
 
-use super::levels::{durability, read_level, with_write_levels, write_level};
+use super::levels::{to_durability, to_read_consistency, to_write_consistency, with_write_levels};
 use crate::args::{PolicyArgs, PolicyCommand, PolicySetArgs};
-use crate::times::duration;
+use crate::time_format::human_duration;
 
 /// Lists all policies, or shows or replaces the policy of one namespace.
-pub(crate) async fn run(place: &Place, args: PolicyArgs, output: &Output) -> Result<(), CliError> {
-    let client = reach(&place.state().await?, &args.reach).await?;
-    let named = args.reach.namespace;
+pub(crate) async fn run(target: &ClusterLocation, args: PolicyArgs, output: &Output) -> Result<(), CliError> {
+    let client = connect_from_args(&target.load_state().await?, &args.reach).await?;
+    let namespace_flag = args.reach.namespace;
     let (namespace, policy) = match args.command {
-        PolicyCommand::List => return list(&client, output).await,
+        PolicyCommand::List => return list_policies(&client, output).await,
         PolicyCommand::Show { of } => {
-            let namespace = of.unwrap_or(named);
+            let namespace = of.unwrap_or(namespace_flag);
             let policy = client.policy(&namespace).await?;
             (namespace, policy)
         }
         PolicyCommand::Set(args) => {
-            let namespace = args.of.clone().unwrap_or(named);
+            let namespace = args.of.clone().unwrap_or(namespace_flag);
             let levels = WriteArgs { consistency: args.consistency, durability: args.durability };
-            let set = client.set_policy(&namespace, &args.preset, policy(&args));
+            let set = client.set_policy(&namespace, &args.preset, policy_from_args(&args));
             let policy = with_write_levels!(set, levels).await?;
             (namespace, policy)
         }
     };
-    show(&namespace, &policy, output);
+    print_policy(&namespace, &policy, output);
     Ok(())
 }
 
 /// Prints the policies of all namespaces, sorted by name. A cluster has few enough namespaces to collect all
 /// pages in memory.
-async fn list(client: &Client, output: &Output) -> Result<(), CliError> {
+async fn list_policies(client: &Client, output: &Output) -> Result<(), CliError> {
     let mut policies: BTreeMap<String, Policy> = BTreeMap::new();
     let mut page_token = Vec::new();
     loop {
         let page = client.list_policies(0, &page_token).await?;
-        let named = page.policies.into_iter().map(|it| (it.namespace, it.policy.unwrap_or_default()));
-        policies.extend(named);
+        let entries = page.policies.into_iter().map(|it| (it.namespace, it.policy.unwrap_or_default()));
+        policies.extend(entries);
         if page.next_page_token.is_empty() {
             break;
         }
@@ -54,17 +54,19 @@ async fn list(client: &Client, output: &Output) -> Result<(), CliError> {
     }
     let mut table = Table::new(["NAMESPACE", "VERSION", "SETTINGS"]);
     for (namespace, policy) in &policies {
-        let set = settings(policy).into_iter().filter_map(|(name, value)| Some(people(name, &value?)));
+        let set = policy_settings(policy)
+            .into_iter()
+            .filter_map(|(name, value)| Some(humanize_setting(name, &value?)));
         let set: Vec<String> = set.map(|(name, value)| format!("{name}={value}")).collect();
-        table.row([namespace.clone(), policy.version.to_string(), set.join(" ")]);
+        table.add_row([namespace.clone(), policy.version.to_string(), set.join(" ")]);
     }
-    output.table(&table);
+    output.print_table(&table);
     let policies: Vec<_> = policies.iter().map(|(namespace, policy)| to_json(namespace, policy)).collect();
-    output.json(&json!({ "policies": policies }));
+    output.print_json(&json!({ "policies": policies }));
     Ok(())
 }
 
-fn policy(args: &PolicySetArgs) -> Policy {
+fn policy_from_args(args: &PolicySetArgs) -> Policy {
     let ms = |duration: Option<Duration>| {
         duration.map(|duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX))
     };
@@ -78,15 +80,15 @@ fn policy(args: &PolicySetArgs) -> Policy {
         refuse_beyond_sessions_max: args.refuse.then_some(true),
         adopted_ids_allowed: args.adopted_ids,
         tighten_at_once: args.tighten_at_once.then_some(true),
-        write_consistency: args.write_consistency.map(|it| write_level(it).number()),
-        read_consistency: args.read_consistency.map(|it| read_level(it).number()),
-        durability: args.write_durability.map(|it| durability(it).number()),
+        write_consistency: args.write_consistency.map(|it| to_write_consistency(it).number()),
+        read_consistency: args.read_consistency.map(|it| to_read_consistency(it).number()),
+        durability: args.write_durability.map(|it| to_durability(it).number()),
         ..Policy::default()
     }
 }
 
 /// Returns the name and value of each policy setting. The value is `None` if the node's default applies.
-fn settings(policy: &Policy) -> [(&'static str, Option<String>); 12] {
+fn policy_settings(policy: &Policy) -> [(&'static str, Option<String>); 12] {
     let number = |value: Option<u64>| value.map(|value| value.to_string());
     let flag = |value: Option<bool>| value.map(|value| value.to_string());
     [
@@ -110,24 +112,24 @@ fn settings(policy: &Policy) -> [(&'static str, Option<String>); 12] {
 
 /// Formats a setting for display. A timeout loses the `_ms` suffix of its name, and its value is shown as a
 /// duration.
-fn people(name: &str, value: &str) -> (String, String) {
+fn humanize_setting(name: &str, value: &str) -> (String, String) {
     let Some(short) = name.strip_suffix("_ms") else { return (name.to_owned(), value.to_owned()) };
-    (short.to_owned(), value.parse().map_or_else(|_| value.to_owned(), duration))
+    (short.to_owned(), value.parse().map_or_else(|_| value.to_owned(), human_duration))
 }
 
-fn show(namespace: &str, policy: &Policy, output: &Output) {
-    output.line(format!("policy for namespace {namespace}, version {}", policy.version));
+fn print_policy(namespace: &str, policy: &Policy, output: &Output) {
+    output.print_line(format!("policy for namespace {namespace}, version {}", policy.version));
     let mut table = Table::new(["SETTING", "VALUE"]);
-    for (name, value) in settings(policy) {
-        let (name, value) = people(name, &value.unwrap_or_else(|| "(node default)".to_owned()));
-        table.row([name, value]);
+    for (name, value) in policy_settings(policy) {
+        let (name, value) = humanize_setting(name, &value.unwrap_or_else(|| "(node default)".to_owned()));
+        table.add_row([name, value]);
     }
-    output.table(&table);
-    output.json(&to_json(namespace, policy));
+    output.print_table(&table);
+    output.print_json(&to_json(namespace, policy));
 }
 
 fn to_json(namespace: &str, policy: &Policy) -> serde_json::Value {
     let settings: serde_json::Map<_, _> =
-        settings(policy).into_iter().map(|(name, value)| (name.to_owned(), json!(value))).collect();
+        policy_settings(policy).into_iter().map(|(name, value)| (name.to_owned(), json!(value))).collect();
     json!({ "namespace": namespace, "version": policy.version, "settings": settings })
 }

@@ -2,75 +2,81 @@
 
 use serde_json::json;
 use sojourn_client::directory_types::SessionSummary;
-use sojourn_toolkit::cluster::{Place, reach};
+use sojourn_toolkit::cluster::{ClusterLocation, connect_from_args};
 use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::host;
 use sojourn_toolkit::output::{Output, Table};
 
-use super::feed::hex;
+use super::feed::to_hex;
 use super::levels::with_write_levels;
-use super::receipt::{self, Wait, with_region_wait};
-use super::session::{parse_token, session_id_of};
+use super::receipt::{self, RegionWait, with_region_wait};
+use super::session::{parse_token, read_session_id};
 use crate::args::{PrincipalArgs, PrincipalCommand};
-use crate::times::from_now;
+use crate::time_format::format_relative_time;
 
 /// Lists or revokes a principal's sessions, or checks the receipt of a revocation.
-pub(crate) async fn run(place: &Place, args: PrincipalArgs, output: &Output) -> Result<(), CliError> {
-    let client = reach(&place.state().await?, &args.reach).await?;
+pub(crate) async fn run(
+    target: &ClusterLocation,
+    args: PrincipalArgs,
+    output: &Output,
+) -> Result<(), CliError> {
+    let client = connect_from_args(&target.load_state().await?, &args.reach).await?;
     let namespace = &args.reach.namespace;
     match args.command {
         PrincipalCommand::Sessions { principal } => {
-            show(&client.list_sessions(namespace, &principal).await?, output);
+            print_sessions(&client.list_sessions(namespace, &principal).await?, output);
             Ok(())
         }
         PrincipalCommand::End { principal, reference, reason, write, wait } => {
-            let call = client.end_session(namespace, &principal, &bytes_of(&reference)?, &reason);
-            let receipt = with_region_wait!(with_write_levels!(call, write), Wait::new(wait.clone())).await?;
-            output.line("session permanently revoked");
+            let request =
+                client.end_session(namespace, &principal, &parse_session_reference(&reference)?, &reason);
+            let receipt =
+                with_region_wait!(with_write_levels!(request, write), RegionWait::new(wait.clone())).await?;
+            output.print_line("session permanently revoked");
             receipt::print(&receipt, output);
-            let told = receipt::to_json(&receipt);
-            output.json(&json!({ "ended": reference, "reason": reason, "receipt": told }));
-            receipt::check(&receipt, &wait)
+            let receipt_json = receipt::to_json(&receipt);
+            output.print_json(&json!({ "ended": reference, "reason": reason, "receipt": receipt_json }));
+            receipt::ensure_applied(&receipt, &wait)
         }
         PrincipalCommand::Receipt { token, wait } => {
-            let call = client.principal_receipt(&parse_token("--token", &token)?);
-            let receipt = with_region_wait!(call, Wait::new(wait.clone())).await?;
+            let request = client.principal_receipt(&parse_token("--token", &token)?);
+            let receipt = with_region_wait!(request, RegionWait::new(wait.clone())).await?;
             receipt::print(&receipt, output);
-            output.json(&receipt::to_json(&receipt));
-            receipt::check(&receipt, &wait)
+            output.print_json(&receipt::to_json(&receipt));
+            receipt::ensure_applied(&receipt, &wait)
         }
         PrincipalCommand::Logout { principal, keep, write, wait } => {
-            let keep = keep.as_deref().map(session_id_of).transpose()?;
-            let call = with_write_levels!(client.end_all_sessions(namespace, &principal), write);
-            let call = with_region_wait!(call, Wait::new(wait.clone()));
-            let done = match &keep {
-                Some(keep) => call.keep(keep).await?,
-                None => call.await?,
+            let keep = keep.as_deref().map(read_session_id).transpose()?;
+            let request = with_write_levels!(client.end_all_sessions(namespace, &principal), write);
+            let request = with_region_wait!(request, RegionWait::new(wait.clone()));
+            let response = match &keep {
+                Some(keep) => request.keep(keep).await?,
+                None => request.await?,
             };
-            output.line(if keep.is_some() {
+            output.print_line(if keep.is_some() {
                 "logged out everywhere except the kept session"
             } else {
                 "logged out everywhere"
             });
-            receipt::print(&done.receipt, output);
-            let receipt = receipt::to_json(&done.receipt);
-            output.json(&json!({ "principal": principal, "kept": keep.is_some(), "receipt": receipt }));
-            receipt::check(&done.receipt, &wait)
+            receipt::print(&response.receipt, output);
+            let receipt = receipt::to_json(&response.receipt);
+            output.print_json(&json!({ "principal": principal, "kept": keep.is_some(), "receipt": receipt }));
+            receipt::ensure_applied(&response.receipt, &wait)
         }
     }
 }
 
-fn show(sessions: &[SessionSummary], output: &Output) {
+fn print_sessions(sessions: &[SessionSummary], output: &Output) {
     let now_ms = host::unix_ms();
     let ago = |at_ms: u64| match at_ms {
         0 => "unknown".to_owned(),
         // Clamp to now, because the node's clock may be slightly ahead of this machine's.
-        at_ms => from_now(at_ms.min(now_ms), now_ms),
+        at_ms => format_relative_time(at_ms.min(now_ms), now_ms),
     };
     let mut table = Table::new(["REFERENCE", "LOGIN", "LAST SEEN", "REGION", "LEVEL", "DEVICE"]);
     for session in sessions {
-        table.row([
-            hex(&session.session_ref),
+        table.add_row([
+            to_hex(&session.session_ref),
             ago(session.login_at_ms),
             ago(session.last_seen_ms),
             session.region.clone(),
@@ -79,16 +85,16 @@ fn show(sessions: &[SessionSummary], output: &Output) {
         ]);
     }
     match sessions.len() {
-        0 => output.line("no sessions"),
-        _ => output.table(&table),
+        0 => output.print_line("no sessions"),
+        _ => output.print_table(&table),
     }
     let sessions: Vec<_> = sessions.iter().map(to_json).collect();
-    output.json(&json!({ "sessions": sessions }));
+    output.print_json(&json!({ "sessions": sessions }));
 }
 
 fn to_json(session: &SessionSummary) -> serde_json::Value {
     json!({
-        "session_ref": hex(&session.session_ref),
+        "session_ref": to_hex(&session.session_ref),
         "login_at_ms": session.login_at_ms,
         "created_at_ms": session.created_at_ms,
         "last_seen_ms": session.last_seen_ms,
@@ -99,13 +105,16 @@ fn to_json(session: &SessionSummary) -> serde_json::Value {
     })
 }
 
-fn bytes_of(reference: &str) -> Result<Vec<u8>, CliError> {
-    let wrong = || {
+fn parse_session_reference(reference: &str) -> Result<Vec<u8>, CliError> {
+    let invalid_reference = || {
         CliError::Usage(format!("invalid session reference {reference:?}: expected 32 hexadecimal digits"))
     };
     let digits: Option<Vec<u32>> = reference.chars().map(|digit| digit.to_digit(16)).collect();
-    let digits = digits.filter(|digits| digits.len() == 32).ok_or_else(wrong)?;
-    digits.chunks(2).map(|pair| u8::try_from(pair[0] * 16 + pair[1]).map_err(|_| wrong())).collect()
+    let digits = digits.filter(|digits| digits.len() == 32).ok_or_else(invalid_reference)?;
+    digits
+        .chunks(2)
+        .map(|pair| u8::try_from(pair[0] * 16 + pair[1]).map_err(|_| invalid_reference()))
+        .collect()
 }
 
 #[cfg(test)]
@@ -113,11 +122,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn references_round_trip_and_others_are_refused() {
+    fn parses_valid_references_and_rejects_malformed_ones() {
         let reference: Vec<u8> = (0..16).collect();
-        assert_eq!(bytes_of(&hex(&reference)).unwrap(), reference);
+        assert_eq!(parse_session_reference(&to_hex(&reference)).unwrap(), reference);
         for wrong in ["", "12", &"g".repeat(32), &"ä".repeat(16)] {
-            assert!(bytes_of(wrong).is_err());
+            assert!(parse_session_reference(wrong).is_err());
         }
     }
 }

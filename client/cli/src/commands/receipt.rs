@@ -8,20 +8,20 @@ use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::output::Output;
 
 /// The `--wait` value that selects every region.
-const ALL: &str = "all";
+const ALL_REGIONS: &str = "all";
 
 /// The regions that must apply a revocation before the command returns.
-pub(super) enum Wait {
-    Nothing,
-    All,
+pub(super) enum RegionWait {
+    NoWait,
+    AllRegions,
     Regions(Vec<String>),
 }
 
-impl Wait {
+impl RegionWait {
     pub(super) fn new(regions: Vec<String>) -> Self {
         match regions.as_slice() {
-            [] => Self::Nothing,
-            [one] if one == ALL => Self::All,
+            [] => Self::NoWait,
+            [region] if region == ALL_REGIONS => Self::AllRegions,
             _ => Self::Regions(regions),
         }
     }
@@ -31,9 +31,9 @@ impl Wait {
 macro_rules! with_region_wait {
     ($call:expr, $wait:expr) => {
         match $wait {
-            $crate::commands::receipt::Wait::Nothing => $call,
-            $crate::commands::receipt::Wait::All => $call.wait_all_regions(),
-            $crate::commands::receipt::Wait::Regions(regions) => $call.wait_regions(regions),
+            $crate::commands::receipt::RegionWait::NoWait => $call,
+            $crate::commands::receipt::RegionWait::AllRegions => $call.wait_all_regions(),
+            $crate::commands::receipt::RegionWait::Regions(regions) => $call.wait_regions(regions),
         }
     };
 }
@@ -41,13 +41,13 @@ macro_rules! with_region_wait {
 pub(super) use with_region_wait;
 
 /// Returns an error if any of the awaited regions has not yet applied the revocation.
-pub(super) fn check(receipt: &Receipt, waited: &[String]) -> Result<(), CliError> {
-    let is_waited = |region: &&str| waited.iter().any(|it| it == ALL || it == region);
-    let pending: Vec<&str> = receipt.pending().filter(is_waited).collect();
+pub(super) fn ensure_applied(receipt: &Receipt, awaited_regions: &[String]) -> Result<(), CliError> {
+    let is_awaited = |region: &&str| awaited_regions.iter().any(|it| it == ALL_REGIONS || it == region);
+    let pending: Vec<&str> = receipt.pending().filter(is_awaited).collect();
     if pending.is_empty() {
         return Ok(());
     }
-    Err(CliError::Pending(format!(
+    Err(CliError::RevocationPending(format!(
         "the revocation was accepted, but is not yet applied in {}",
         pending.join(", ")
     )))
@@ -57,11 +57,11 @@ pub(super) fn check(receipt: &Receipt, waited: &[String]) -> Result<(), CliError
 /// confirmed it, so that case is shown as "replicating".
 pub(super) fn print(receipt: &Receipt, output: &Output) {
     let pending: Vec<&str> = receipt.pending().collect();
-    output.line(match receipt.applied().next() {
+    output.print_line(match receipt.applied().next() {
         None if !pending.is_empty() => format!("replicating to {}", pending.join(", ")),
         _ => receipt.to_string(),
     });
-    output.note(format!("receipt token: {}", STANDARD.encode(receipt.token.as_bytes())));
+    output.print_note(format!("receipt token: {}", STANDARD.encode(receipt.token.as_bytes())));
 }
 
 /// Converts a receipt to the JSON object that the CLI prints.
@@ -86,12 +86,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_waited_for_is_checked() {
+    fn fails_only_if_awaited_region_is_pending() {
         let region = |applied| sojourn_client::RegionReceipt { applied, ..Default::default() };
         let regions = [("eu".to_owned(), region(true)), ("us".to_owned(), region(false))].into();
         let receipt = Receipt { regions, ..Receipt::default() };
-        let check =
-            |waited: &[&str]| check(&receipt, &waited.iter().map(|it| (*it).to_owned()).collect::<Vec<_>>());
+        let check = |waited: &[&str]| {
+            ensure_applied(&receipt, &waited.iter().map(|it| (*it).to_owned()).collect::<Vec<_>>())
+        };
         assert!(check(&[]).is_ok() && check(&["eu"]).is_ok());
         for waited in [&["all"][..], &["us"], &["eu", "us"]] {
             let message = check(waited).unwrap_err().to_string();
@@ -100,10 +101,10 @@ mod tests {
     }
 
     #[test]
-    fn all_is_every_region() {
-        let wait = |names: &[&str]| Wait::new(names.iter().map(|name| (*name).to_owned()).collect());
-        assert!(matches!(wait(&[]), Wait::Nothing));
-        assert!(matches!(wait(&["all"]), Wait::All));
-        assert!(matches!(wait(&["eu", "us"]), Wait::Regions(regions) if regions == ["eu", "us"]));
+    fn parses_wait_option() {
+        let wait = |names: &[&str]| RegionWait::new(names.iter().map(|name| (*name).to_owned()).collect());
+        assert!(matches!(wait(&[]), RegionWait::NoWait));
+        assert!(matches!(wait(&["all"]), RegionWait::AllRegions));
+        assert!(matches!(wait(&["eu", "us"]), RegionWait::Regions(regions) if regions == ["eu", "us"]));
     }
 }

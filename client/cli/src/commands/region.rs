@@ -1,6 +1,6 @@
 //! The `sojourn region` command, which removes a whole region from the cluster.
 
-use sojourn_toolkit::cluster::Place;
+use sojourn_toolkit::cluster::ClusterLocation;
 use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::output::Output;
 
@@ -9,8 +9,12 @@ use crate::args::{NodeName, RegionCommand};
 use crate::nodes;
 
 /// Permanently removes all nodes of a region.
-pub(crate) async fn run(place: &Place, command: RegionCommand, output: &Output) -> Result<(), CliError> {
-    let client = connect(place, &NodeName { node: None }).await?;
+pub(crate) async fn run(
+    target: &ClusterLocation,
+    command: RegionCommand,
+    output: &Output,
+) -> Result<(), CliError> {
+    let client = connect(target, &NodeName { node: None }).await?;
     let RegionCommand::Remove(args) = command;
     nodes::remove_region(&client, &args, output).await
 }

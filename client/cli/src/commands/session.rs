@@ -5,119 +5,125 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value as Json, json};
 use sojourn_client::{Auth, CausalToken, Changes, Client, Session, SessionId, UpdateCall, Value};
 use sojourn_toolkit::args::levels::WriteArgs;
-use sojourn_toolkit::cluster::{Place, reach};
+use sojourn_toolkit::cluster::{ClusterLocation, connect_from_args};
 use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::host;
 use sojourn_toolkit::output::Output;
 use std::io::BufRead;
 
-use super::levels::{read_level, with_write_levels};
-use super::receipt::{self, Wait, with_region_wait};
-use super::session_view;
+use super::levels::{to_read_consistency, with_write_levels};
+use super::receipt::{self, RegionWait, with_region_wait};
+use super::session_format;
 use crate::args::{
     AddArgs, AuthArgs, CreateArgs, GetArgs, ReceiptArgs, RevokeArgs, RotateArgs, SessionArgs, SessionCommand,
     SetArgs, Target, TouchArgs, UnsetArgs,
 };
-use crate::times::{duration, from_now};
+use crate::time_format::{format_relative_time, human_duration};
 
 /// Runs `sojourn session` subcommands with a shared client, namespace and causal token.
-struct Context<'a> {
+struct SessionCommandRunner<'a> {
     client: Client,
     namespace: String,
-    token: Option<CausalToken>,
+    causal_token: Option<CausalToken>,
     output: &'a Output,
 }
 
 /// Creates, reads, changes or revokes a session.
-pub(crate) async fn run(place: &Place, args: SessionArgs, output: &Output) -> Result<(), CliError> {
-    let state = place.state().await?;
-    let token = args.causal_token.as_deref().map(|text| parse_token("--causal-token", text)).transpose()?;
-    let client = reach(&state, &args.reach).await?;
-    let context = Context { client, namespace: args.reach.namespace, token, output };
+pub(crate) async fn run(
+    target: &ClusterLocation,
+    args: SessionArgs,
+    output: &Output,
+) -> Result<(), CliError> {
+    let state = target.load_state().await?;
+    let causal_token =
+        args.causal_token.as_deref().map(|text| parse_token("--causal-token", text)).transpose()?;
+    let client = connect_from_args(&state, &args.reach).await?;
+    let runner = SessionCommandRunner { client, namespace: args.reach.namespace, causal_token, output };
     let outcome = match args.command {
-        SessionCommand::Create(args) => context.create(*args).await,
-        SessionCommand::Get(args) => context.get(args).await,
-        SessionCommand::Set(args) => context.set(args).await,
-        SessionCommand::Unset(args) => context.unset(args).await,
-        SessionCommand::Add(args) => context.add(args).await,
-        SessionCommand::Touch(args) => context.touch(args).await,
-        SessionCommand::Rotate(args) => context.rotate(args).await,
-        SessionCommand::Revoke(args) => context.revoke(args).await,
-        SessionCommand::Receipt(args) => context.receipt(args).await,
+        SessionCommand::Create(args) => runner.create(*args).await,
+        SessionCommand::Get(args) => runner.get(args).await,
+        SessionCommand::Set(args) => runner.set(args).await,
+        SessionCommand::Unset(args) => runner.unset(args).await,
+        SessionCommand::Add(args) => runner.add(args).await,
+        SessionCommand::Touch(args) => runner.touch(args).await,
+        SessionCommand::Rotate(args) => runner.rotate(args).await,
+        SessionCommand::Revoke(args) => runner.revoke(args).await,
+        SessionCommand::Receipt(args) => runner.show_receipt(args).await,
     };
-    outcome.map_err(|error| error.sought_in(&context.namespace, context.client.region()))
+    outcome.map_err(|error| error.with_not_found_hint(&runner.namespace, runner.client.region()))
 }
 
-impl Context<'_> {
+impl SessionCommandRunner<'_> {
     async fn create(&self, args: CreateArgs) -> Result<(), CliError> {
-        let mut call = self.client.create(&self.namespace).changes(first_content(&args)?);
+        let mut request = self.client.create(&self.namespace).changes(initial_changes(&args)?);
         if let Some(idle) = args.idle {
-            call = call.idle_timeout_ms(u64::try_from(idle.as_millis()).unwrap_or(u64::MAX));
+            request = request.idle_timeout_ms(u64::try_from(idle.as_millis()).unwrap_or(u64::MAX));
         }
         if let Some(absolute) = args.absolute {
-            call = call.absolute_timeout_ms(u64::try_from(absolute.as_millis()).unwrap_or(u64::MAX));
+            request = request.absolute_timeout_ms(u64::try_from(absolute.as_millis()).unwrap_or(u64::MAX));
         }
-        let created = with_write_levels!(call, args.write).await?;
-        self.new_id(&created.id, &created.token, Some(&created.session));
+        let created = with_write_levels!(request, args.write).await?;
+        self.print_new_id(&created.id, &created.token, Some(&created.session));
         Ok(())
     }
 
     async fn rotate(&self, args: RotateArgs) -> Result<(), CliError> {
-        let id = session_id(&args.target)?;
-        let mut call = with_write_levels!(self.client.rotate(&self.namespace, &id).touch(), args.write);
+        let id = target_session_id(&args.target)?;
+        let mut request = with_write_levels!(self.client.rotate(&self.namespace, &id).touch(), args.write);
         if let Some(grace) = args.grace {
-            call = call.grace_ms(u32::try_from(grace.as_millis()).unwrap_or(u32::MAX));
+            request = request.grace_ms(u32::try_from(grace.as_millis()).unwrap_or(u32::MAX));
         }
         if args.auth.principal.is_some() {
-            call = call.changes(log_in(Changes::new(), &args.auth));
+            request = request.changes(with_login(Changes::new(), &args.auth));
         }
-        if let Some(token) = &self.token {
-            call = call.after(token);
+        if let Some(token) = &self.causal_token {
+            request = request.after(token);
         }
-        let rotated = call.return_session().await?;
-        self.new_id(&rotated.id, &rotated.token, rotated.session.as_ref());
+        let rotated = request.return_session().await?;
+        self.print_new_id(&rotated.id, &rotated.token, rotated.session.as_ref());
         Ok(())
     }
 
-    fn new_id(&self, id: &SessionId, token: &CausalToken, session: Option<&Session>) {
+    fn print_new_id(&self, id: &SessionId, token: &CausalToken, session: Option<&Session>) {
         let token = STANDARD.encode(token.as_bytes());
-        self.output.line(id.reveal());
-        self.output.note("Keep this session ID secret. It cannot be retrieved later.");
-        self.output.note(format!("causal token: {token}"));
-        self.output.json(&json!({
+        self.output.print_line(id.reveal());
+        self.output.print_note("Keep this session ID secret. It cannot be retrieved later.");
+        self.output.print_note(format!("causal token: {token}"));
+        self.output.print_json(&json!({
             "session_id": id.reveal(),
-            "session": session.map(session_view::to_json),
+            "session": session.map(session_format::to_json),
             "causal_token": token,
         }));
     }
 
     async fn get(&self, args: GetArgs) -> Result<(), CliError> {
-        let id = session_id(&args.target)?;
-        let mut call = self.client.get(&self.namespace, &id).attributes(args.attributes);
+        let id = target_session_id(&args.target)?;
+        let mut request = self.client.get(&self.namespace, &id).attributes(args.attributes);
         if let Some(level) = args.consistency {
-            call = call.consistency(read_level(level));
+            request = request.consistency(to_read_consistency(level));
         }
-        if let Some(token) = &self.token {
-            call = call.after(token);
+        if let Some(token) = &self.causal_token {
+            request = request.after(token);
         }
         if let Some(age) = args.revocations_age_max {
-            call = call.revocations_staleness_ms_max(u64::try_from(age.as_millis()).unwrap_or(u64::MAX));
+            request =
+                request.revocations_staleness_ms_max(u64::try_from(age.as_millis()).unwrap_or(u64::MAX));
         }
         if args.touch {
-            call = call.touch();
+            request = request.touch();
         }
         if args.revocations_age {
-            call = call.report_revocations_staleness();
+            request = request.report_revocations_staleness();
         }
-        let read = call.await?;
-        session_view::print(&read.session, self.output);
+        let read = request.await?;
+        session_format::print(&read.session, self.output);
         for (region, staleness_ms) in &read.revocations_staleness_ms {
-            let age = staleness_ms.map_or_else(|| "unknown".to_owned(), duration);
-            self.output.line(format!("revocation lag for {region}: {age}"));
+            let age = staleness_ms.map_or_else(|| "unknown".to_owned(), human_duration);
+            self.output.print_line(format!("revocation lag for {region}: {age}"));
         }
-        self.output.note(format!("causal token: {}", STANDARD.encode(read.token.as_bytes())));
-        self.output.json(&json!({
-            "session": session_view::to_json(&read.session),
+        self.output.print_note(format!("causal token: {}", STANDARD.encode(read.token.as_bytes())));
+        self.output.print_json(&json!({
+            "session": session_format::to_json(&read.session),
             "causal_token": STANDARD.encode(read.token.as_bytes()),
             "revocations_staleness_ms": read.revocations_staleness_ms,
         }));
@@ -127,19 +133,19 @@ impl Context<'_> {
     async fn set(&self, args: SetArgs) -> Result<(), CliError> {
         let mut changes = Changes::new();
         for pair in &args.attributes {
-            let (name, value) = args.attribute(pair)?;
+            let (name, value) = args.parse_attribute(pair)?;
             changes = changes.set(name, value);
         }
-        let id = session_id(&args.target)?;
-        let mut call = self.client.update(&self.namespace, &id, changes);
+        let id = target_session_id(&args.target)?;
+        let mut request = self.client.update(&self.namespace, &id, changes);
         for pair in &args.if_here {
-            let (name, value) = args.attribute(pair)?;
-            call = call.expect_here(name, value);
+            let (name, value) = args.parse_attribute(pair)?;
+            request = request.expect_here(name, value);
         }
         for name in &args.if_absent_here {
-            call = call.expect_absent_here(name);
+            request = request.expect_absent_here(name);
         }
-        self.updated(call, args.write).await
+        self.send_update(request, args.write).await
     }
 
     async fn unset(&self, args: UnsetArgs) -> Result<(), CliError> {
@@ -150,95 +156,96 @@ impl Context<'_> {
     async fn add(&self, args: AddArgs) -> Result<(), CliError> {
         let mut changes = Changes::new();
         for pair in &args.counters {
-            let (name, text) = split(pair)?;
+            let (name, text) = split_name_value(pair)?;
             let amount = text.parse().map_err(|_| {
                 CliError::Usage(format!("the amount in {pair:?} must be an integer, for example views=1"))
             })?;
             changes = changes.add(name, amount);
         }
         for pair in &args.members {
-            let (set, member) = split(pair)?;
+            let (set, member) = split_name_value(pair)?;
             changes = changes.add_member(set, member.to_owned());
         }
         for pair in &args.remove_members {
-            let (set, member) = split(pair)?;
+            let (set, member) = split_name_value(pair)?;
             changes = changes.remove_member(set, member.to_owned());
         }
         self.update(&args.target, changes, args.write).await
     }
 
     async fn update(&self, target: &Target, changes: Changes, write: WriteArgs) -> Result<(), CliError> {
-        let id = session_id(target)?;
-        self.updated(self.client.update(&self.namespace, &id, changes), write).await
+        let id = target_session_id(target)?;
+        self.send_update(self.client.update(&self.namespace, &id, changes), write).await
     }
 
-    async fn updated(&self, call: UpdateCall<'_>, write: WriteArgs) -> Result<(), CliError> {
-        let mut call = with_write_levels!(call, write);
-        if let Some(token) = &self.token {
-            call = call.after(token);
+    async fn send_update(&self, request: UpdateCall<'_>, write: WriteArgs) -> Result<(), CliError> {
+        let mut request = with_write_levels!(request, write);
+        if let Some(token) = &self.causal_token {
+            request = request.after(token);
         }
-        let updated = call.await?;
-        self.done("updated", &updated.token, json!({}));
+        let updated = request.await?;
+        self.print_result("updated", &updated.token, json!({}));
         Ok(())
     }
 
     async fn touch(&self, args: TouchArgs) -> Result<(), CliError> {
-        let id = session_id(&args.target)?;
-        let mut call = with_write_levels!(self.client.touch(&self.namespace, &id), args.write);
+        let id = target_session_id(&args.target)?;
+        let mut request = with_write_levels!(self.client.touch(&self.namespace, &id), args.write);
         if let Some(idle) = args.idle {
-            call = call.idle_timeout_ms(u64::try_from(idle.as_millis()).unwrap_or(u64::MAX));
+            request = request.idle_timeout_ms(u64::try_from(idle.as_millis()).unwrap_or(u64::MAX));
         }
-        if let Some(token) = &self.token {
-            call = call.after(token);
+        if let Some(token) = &self.causal_token {
+            request = request.after(token);
         }
-        let touched = call.await?;
-        let ends = from_now(touched.expires_at_ms, host::unix_ms());
-        let facts = json!({ "expires_at_ms": touched.expires_at_ms });
-        self.done(&format!("touched; the session expires {ends} if idle"), &touched.token, facts);
+        let touched = request.await?;
+        let expiry = format_relative_time(touched.expires_at_ms, host::unix_ms());
+        let fields = json!({ "expires_at_ms": touched.expires_at_ms });
+        self.print_result(&format!("touched; the session expires {expiry} if idle"), &touched.token, fields);
         Ok(())
     }
 
     async fn revoke(&self, args: RevokeArgs) -> Result<(), CliError> {
-        let id = session_id(&args.target)?;
-        let mut call = self.client.revoke(&self.namespace, &id, &args.reason);
-        if let Some(token) = &self.token {
-            call = call.after(token);
+        let id = target_session_id(&args.target)?;
+        let mut request = self.client.revoke(&self.namespace, &id, &args.reason);
+        if let Some(token) = &self.causal_token {
+            request = request.after(token);
         }
-        let call = with_region_wait!(with_write_levels!(call, args.write), Wait::new(args.wait.clone()));
-        let revoked = call.await?;
-        let mut facts = json!({ "revoked_at_ms": revoked.revoked_at_ms, "reason": revoked.reason });
-        facts["receipt"] = receipt::to_json(&revoked.receipt);
+        let request =
+            with_region_wait!(with_write_levels!(request, args.write), RegionWait::new(args.wait.clone()));
+        let revoked = request.await?;
+        let mut fields = json!({ "revoked_at_ms": revoked.revoked_at_ms, "reason": revoked.reason });
+        fields["receipt"] = receipt::to_json(&revoked.receipt);
         receipt::print(&revoked.receipt, self.output);
-        self.done(
+        self.print_result(
             &format!("session permanently revoked (reason: {})", revoked.reason),
             &revoked.token,
-            facts,
+            fields,
         );
-        receipt::check(&revoked.receipt, &args.wait)
+        receipt::ensure_applied(&revoked.receipt, &args.wait)
     }
 
-    async fn receipt(&self, args: ReceiptArgs) -> Result<(), CliError> {
-        let id = session_id(&args.target)?;
+    async fn show_receipt(&self, args: ReceiptArgs) -> Result<(), CliError> {
+        let id = target_session_id(&args.target)?;
         let token = parse_token("--token", &args.token)?;
-        let call = self.client.receipt(&self.namespace, &id, &token);
-        let receipt = with_region_wait!(call, Wait::new(args.wait.clone())).await?;
+        let request = self.client.receipt(&self.namespace, &id, &token);
+        let receipt = with_region_wait!(request, RegionWait::new(args.wait.clone())).await?;
         receipt::print(&receipt, self.output);
-        self.output.json(&receipt::to_json(&receipt));
-        receipt::check(&receipt, &args.wait)
+        self.output.print_json(&receipt::to_json(&receipt));
+        receipt::ensure_applied(&receipt, &args.wait)
     }
 
-    fn done(&self, text: &str, token: &CausalToken, mut facts: Json) {
+    fn print_result(&self, text: &str, token: &CausalToken, mut fields: Json) {
         let token = STANDARD.encode(token.as_bytes());
-        self.output.line(text);
-        self.output.note(format!("causal token: {token}"));
-        facts["causal_token"] = token.into();
-        self.output.json(&facts);
+        self.output.print_line(text);
+        self.output.print_note(format!("causal token: {token}"));
+        fields["causal_token"] = token.into();
+        self.output.print_json(&fields);
     }
 }
 
 impl SetArgs {
-    fn attribute<'a>(&self, pair: &'a str) -> Result<(&'a str, Value), CliError> {
-        let (name, text) = split(pair)?;
+    fn parse_attribute<'a>(&self, pair: &'a str) -> Result<(&'a str, Value), CliError> {
+        let (name, text) = split_name_value(pair)?;
         let value = match (self.json, self.base64) {
             (true, _) => Value::json(text),
             (_, true) => Value::from(decode_base64(text)?),
@@ -248,20 +255,20 @@ impl SetArgs {
     }
 }
 
-fn first_content(args: &CreateArgs) -> Result<Changes, CliError> {
+fn initial_changes(args: &CreateArgs) -> Result<Changes, CliError> {
     let mut changes = Changes::new();
     for pair in &args.attributes.text {
-        let (name, text) = split(pair)?;
+        let (name, text) = split_name_value(pair)?;
         changes = changes.set(name, text);
     }
     for pair in &args.attributes.json {
-        let (name, text) = split(pair)?;
+        let (name, text) = split_name_value(pair)?;
         changes = changes.set(name, Value::json(text));
     }
-    Ok(log_in(changes, &args.auth))
+    Ok(with_login(changes, &args.auth))
 }
 
-fn log_in(changes: Changes, args: &AuthArgs) -> Changes {
+fn with_login(changes: Changes, args: &AuthArgs) -> Changes {
     let Some(principal) = &args.principal else { return changes };
     let mut auth = Auth::new(principal).level(args.level).auth_time_ms(host::unix_ms());
     auth.methods.clone_from(&args.methods);
@@ -269,12 +276,12 @@ fn log_in(changes: Changes, args: &AuthArgs) -> Changes {
     changes.auth(auth).device(&args.device)
 }
 
-fn session_id(target: &Target) -> Result<SessionId, CliError> {
-    session_id_of(&target.id)
+fn target_session_id(target: &Target) -> Result<SessionId, CliError> {
+    read_session_id(&target.id)
 }
 
 /// Converts an argument to a session ID. If the argument is `-`, reads the ID from standard input.
-pub(super) fn session_id_of(id: &str) -> Result<SessionId, CliError> {
+pub(super) fn read_session_id(id: &str) -> Result<SessionId, CliError> {
     if id != "-" {
         return Ok(SessionId::new(id));
     }
@@ -286,7 +293,7 @@ pub(super) fn session_id_of(id: &str) -> Result<SessionId, CliError> {
     Ok(SessionId::new(line.trim()))
 }
 
-fn split(pair: &str) -> Result<(&str, &str), CliError> {
+fn split_name_value(pair: &str) -> Result<(&str, &str), CliError> {
     pair.split_once('=').filter(|(name, _)| !name.is_empty()).ok_or_else(|| {
         // The argument may contain a secret, so the error does not quote it.
         CliError::Usage("expected an argument in the form NAME=VALUE".into())
@@ -308,14 +315,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pair_splits_at_the_first_sign() {
-        assert_eq!(split("a=b=c").unwrap(), ("a", "b=c"));
-        assert!(split("a").is_err());
-        assert!(split("=a").is_err());
+    fn splits_pair_at_first_equals_sign() {
+        assert_eq!(split_name_value("a=b=c").unwrap(), ("a", "b=c"));
+        assert!(split_name_value("a").is_err());
+        assert!(split_name_value("=a").is_err());
     }
 
     #[test]
-    fn a_wrong_pair_is_not_repeated() {
-        assert!(!split("hunter2").unwrap_err().to_string().contains("hunter2"));
+    fn error_does_not_echo_invalid_pair() {
+        assert!(!split_name_value("hunter2").unwrap_err().to_string().contains("hunter2"));
     }
 }

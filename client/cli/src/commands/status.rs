@@ -2,42 +2,44 @@
 
 use serde_json::json;
 use sojourn_client::cluster_types::GetStatusResponse;
-use sojourn_toolkit::cluster::{Comparison, NodeView, Place, compare_digests, views_of};
+use sojourn_toolkit::cluster::{
+    ClusterLocation, DigestComparison, NodeView, compare_digests, fetch_member_views,
+};
 use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::host;
 use sojourn_toolkit::output::{Output, Table, human_bytes};
 use std::collections::BTreeSet;
 
-use super::members::TIMEOUT;
+use super::members::REQUEST_TIMEOUT;
 use crate::args::StatusArgs;
-use crate::doctor::{Cause, Finding, examine};
-use crate::times::duration;
+use crate::doctor::{Cause, Finding, diagnose};
+use crate::time_format::human_duration;
 
 /// Prints the status of every node and any problems found. With `--digests`, also fails if replicas differ.
-pub(crate) async fn run(place: &Place, args: StatusArgs, output: &Output) -> Result<(), CliError> {
-    let views = views_of(place, TIMEOUT, args.digests).await?;
-    output.table(&table(&views));
-    let findings = examine(&views, host::unix_ms());
-    output.line(leader(&views, &findings));
-    changes(&views).into_iter().for_each(|line| output.line(line));
+pub(crate) async fn run(target: &ClusterLocation, args: StatusArgs, output: &Output) -> Result<(), CliError> {
+    let views = fetch_member_views(target, REQUEST_TIMEOUT, args.digests).await?;
+    output.print_table(&status_table(&views));
+    let findings = diagnose(&views, host::unix_ms());
+    output.print_line(describe_raft_leader(&views, &findings));
+    describe_rebalancing(&views).into_iter().for_each(|line| output.print_line(line));
     for finding in &findings {
-        output.line(format!("✗ {}", finding.headline()));
+        output.print_line(format!("✗ {}", finding.headline()));
     }
     if !findings.is_empty() {
-        output.line("Run `sojourn doctor` for effects and remedies.");
+        output.print_line("Run `sojourn doctor` for effects and remedies.");
     }
     let comparison = args.digests.then(|| compare_digests(&views));
-    output.json(&json!({
+    output.print_json(&json!({
         "nodes": views.iter().map(view_json).collect::<Vec<_>>(),
         "findings": findings,
         "digests": comparison.as_ref().map(comparison_json),
     }));
-    comparison.map_or(Ok(()), |comparison| judge(&comparison, output))
+    comparison.map_or(Ok(()), |comparison| report_digest_comparison(&comparison, output))
 }
 
 /// Returns the output line that names the Raft leader. Without a majority it says "none", because the leader
 /// that nodes still report cannot commit anything.
-fn leader(views: &[NodeView], findings: &[Finding]) -> String {
+fn describe_raft_leader(views: &[NodeView], findings: &[Finding]) -> String {
     let statuses = || views.iter().filter_map(|view| view.status.as_ref().ok());
     let name = |id: u32| {
         let mut nodes = statuses().filter_map(|status| status.node.as_ref());
@@ -45,9 +47,9 @@ fn leader(views: &[NodeView], findings: &[Finding]) -> String {
         named.unwrap_or_else(|| format!("replica {id}"))
     };
     // A node behind a network partition may still name the leader of an earlier term.
-    let led = || statuses().filter(|status| status.raft_leader > 0);
-    let term = led().map(|status| status.raft_term).max();
-    let current = led().filter(|status| Some(status.raft_term) == term);
+    let with_leader = || statuses().filter(|status| status.raft_leader > 0);
+    let term = with_leader().map(|status| status.raft_term).max();
+    let current = with_leader().filter(|status| Some(status.raft_term) == term);
     let leaders: BTreeSet<u32> = current.map(|status| status.raft_leader).collect();
     let leaders: Vec<String> = leaders.into_iter().map(name).collect();
     if leaders.is_empty() || findings.iter().any(|finding| finding.cause == Cause::NoRaftMajority) {
@@ -57,60 +59,62 @@ fn leader(views: &[NodeView], findings: &[Finding]) -> String {
 }
 
 /// Returns a line for each distinct rebalancing state that the nodes report.
-fn changes(views: &[NodeView]) -> BTreeSet<String> {
+fn describe_rebalancing(views: &[NodeView]) -> BTreeSet<String> {
     let statuses = views.iter().filter_map(|view| view.status.as_ref().ok());
     let changing = statuses.filter(|status| status.next_layout_version > 0);
     let line = |status: &GetStatusResponse| {
         let waiting: Vec<String> = status.unsynced_replica_ids.iter().map(u32::to_string).collect();
-        let (now, next) = (status.layout_version, status.next_layout_version);
+        let now = status.layout_version;
+        let next = status.next_layout_version;
         format!("Rebalancing from layout {now} to {next}; waiting for replica IDs {}", waiting.join(" "))
     };
     changing.map(line).collect()
 }
 
 /// Prints the result of the digest comparison. Fails if replicas differ or a node returned no digests.
-fn judge(comparison: &Comparison, output: &Output) -> Result<(), CliError> {
-    if comparison.agrees() {
-        let Comparison { compared, alone, .. } = comparison;
-        output.line(match (compared, alone) {
-            (0, alone) => {
-                format!("✓ {alone} partitions have one replica each, so there is nothing to compare")
+fn report_digest_comparison(comparison: &DigestComparison, output: &Output) -> Result<(), CliError> {
+    if comparison.is_converged() {
+        let DigestComparison { compared_partitions, single_replica_partitions, .. } = comparison;
+        output.print_line(match (compared_partitions, single_replica_partitions) {
+            (0, single_replica_partitions) => {
+                format!("✓ {single_replica_partitions} partitions have one replica each, so there is nothing to compare")
             }
-            (compared, _) => format!("✓ all replicas of {compared} partitions have equal digests"),
+            (compared_partitions, _) => format!("✓ all replicas of {compared_partitions} partitions have equal digests"),
         });
         return Ok(());
     }
-    for (partition, groups) in &comparison.differing {
+    for (partition, groups) in &comparison.divergent_partitions {
         let groups: Vec<String> = groups.iter().map(|names| names.join(" ")).collect();
-        output.line(format!("✗ partition {partition}: {}", groups.join(" ≠ ")));
+        output.print_line(format!("✗ partition {partition}: {}", groups.join(" ≠ ")));
     }
-    if !comparison.silent.is_empty() {
-        output.line(format!("✗ no digests from {}", comparison.silent.join(", ")));
+    if !comparison.nodes_without_digests.is_empty() {
+        output.print_line(format!("✗ no digests from {}", comparison.nodes_without_digests.join(", ")));
     }
     Err(CliError::ChecksFailed(format!(
         "{} partitions differ and {} nodes returned no digests; replicas differ briefly under load and while they \
          catch up, so try again",
-        comparison.differing.len(),
-        comparison.silent.len()
+        comparison.divergent_partitions.len(),
+        comparison.nodes_without_digests.len()
     )))
 }
 
-fn table(views: &[NodeView]) -> Table {
+fn status_table(views: &[NodeView]) -> Table {
     let mut table =
         Table::new(["NODE", "REGION", "STATE", "SESSIONS", "LAG", "MEMORY", "LOG", "DISK", "UPTIME"]);
     for view in views {
         let status = view.status.as_ref().ok();
-        let told = |tell: &dyn Fn(&GetStatusResponse) -> String| status.map(tell).unwrap_or_default();
-        table.row([
+        let cell =
+            |format_cell: &dyn Fn(&GetStatusResponse) -> String| status.map(format_cell).unwrap_or_default();
+        table.add_row([
             view.node.name.clone(),
             view.node.region.clone(),
-            view.state().to_owned(),
+            view.state_label().to_owned(),
             view.live_sessions().map(|count| count.to_string()).unwrap_or_default(),
-            told(&|_| duration(view.lag_ms())),
-            told(&|status| human_bytes(status.resident_bytes)),
-            told(&|status| human_bytes(status.log_bytes)),
-            told(&|status| human_bytes(status.disk_bytes)),
-            told(&|status| status.uptime_ms.map(duration).unwrap_or_default()),
+            cell(&|_| human_duration(view.lag_ms())),
+            cell(&|status| human_bytes(status.resident_bytes)),
+            cell(&|status| human_bytes(status.log_bytes)),
+            cell(&|status| human_bytes(status.disk_bytes)),
+            cell(&|status| status.uptime_ms.map(human_duration).unwrap_or_default()),
         ]);
     }
     table
@@ -152,9 +156,9 @@ fn view_json(view: &NodeView) -> serde_json::Value {
     })
 }
 
-fn comparison_json(comparison: &Comparison) -> serde_json::Value {
+fn comparison_json(comparison: &DigestComparison) -> serde_json::Value {
     json!({
-        "agree": comparison.agrees(), "partitions_compared": comparison.compared,
-        "differing": comparison.differing, "without_digests": comparison.silent,
+        "agree": comparison.is_converged(), "partitions_compared": comparison.compared_partitions,
+        "differing": comparison.divergent_partitions, "without_digests": comparison.nodes_without_digests,
     })
 }

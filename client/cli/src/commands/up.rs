@@ -6,8 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::json;
-use sojourn_toolkit::cluster::control::{self, Answer, Request};
-use sojourn_toolkit::cluster::{BASE_PORT_DEFAULT, LocalCluster, NodeReport, NodeView, Plan};
+use sojourn_toolkit::cluster::control::{self, ControlRequest, ControlResponse};
+use sojourn_toolkit::cluster::{
+    BASE_PORT_DEFAULT, LocalCluster, LocalClusterSpec, NodeProcessReport, NodeView,
+};
 use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::output::Output;
 use tokio::signal::unix::{SignalKind, signal};
@@ -16,7 +18,7 @@ use super::up_table::LiveTable;
 use crate::args::UpArgs;
 
 /// How often the node table is refreshed.
-const REFRESH: Duration = Duration::from_secs(1);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The first node's default operations port, which serves the console and metrics. It applies only if the
 /// nodes use the default base port.
@@ -25,23 +27,24 @@ const OPERATIONS_PORT_DEFAULT: u16 = 7101;
 const REDIS_PORT_DEFAULT: u16 = 7201;
 
 /// Runs a local cluster until Ctrl-C or SIGTERM.
-pub(crate) async fn run(data: &Path, args: UpArgs, output: &Output) -> Result<(), CliError> {
-    if let Ok(Answer::Nodes(nodes)) = control::send(data, &Request::Nodes).await {
-        return Err(CliError::Failed(runs_already(data, &nodes)));
+pub(crate) async fn run(data_dir: &Path, args: UpArgs, output: &Output) -> Result<(), CliError> {
+    if let Ok(ControlResponse::Nodes(nodes)) = control::send(data_dir, &ControlRequest::Nodes).await {
+        return Err(CliError::Failed(already_running_message(data_dir, &nodes)));
     }
-    let mut plan = Plan::new(data, &args.shape, args.base_port)?;
-    plan.operations_port = args.operations_port.or_else(|| usual_ports(&plan, OPERATIONS_PORT_DEFAULT));
-    plan.redis_port = args.redis_port.or_else(|| usual_ports(&plan, REDIS_PORT_DEFAULT));
+    let mut plan = LocalClusterSpec::new(data_dir, &args.shape, args.base_port)?;
+    plan.operations_base_port =
+        args.operations_port.or_else(|| default_port_if_free(&plan, OPERATIONS_PORT_DEFAULT));
+    plan.redis_base_port = args.redis_port.or_else(|| default_port_if_free(&plan, REDIS_PORT_DEFAULT));
     // Install the signal handlers before starting any node, so that an early Ctrl-C still stops the nodes
     // cleanly.
-    let mut stop = Stop::new()?;
-    output.note(format!("starting {} nodes in {}", plan.state.nodes.len(), plan.dir.display()));
+    let mut shutdown = ShutdownSignals::new()?;
+    output.print_note(format!("starting {} nodes in {}", plan.state.nodes.len(), plan.dir.display()));
     let cluster = Arc::new(LocalCluster::start(plan).await?);
     let outcome = tokio::select! {
-        outcome = watch(&cluster, output) => outcome,
-        () = stop.wait() => Ok(()),
+        outcome = monitor_cluster(&cluster, output) => outcome,
+        () = shutdown.wait() => Ok(()),
     };
-    output.note("stopping the cluster; its data is kept");
+    output.print_note("stopping the cluster; its data is kept");
     cluster.stop().await?;
     // Ignore the error: the socket may already be gone.
     let _ = std::fs::remove_file(&cluster.state().control_socket);
@@ -50,94 +53,100 @@ pub(crate) async fn run(data: &Path, args: UpArgs, output: &Output) -> Result<()
 
 /// Returns `first` if the nodes use the default base port, and a range of one port per node is free starting
 /// at `first`.
-fn usual_ports(plan: &Plan, first: u16) -> Option<u16> {
+fn default_port_if_free(plan: &LocalClusterSpec, first: u16) -> Option<u16> {
     let nodes = &plan.state.nodes;
-    let is_usual = nodes.first()?.address == format!("127.0.0.1:{BASE_PORT_DEFAULT}");
+    let uses_default_base_port = nodes.first()?.address == format!("127.0.0.1:{BASE_PORT_DEFAULT}");
     let mut ports = (first..).take(nodes.len());
-    (is_usual && ports.all(|port| TcpListener::bind(("127.0.0.1", port)).is_ok())).then_some(first)
+    (uses_default_base_port && ports.all(|port| TcpListener::bind(("127.0.0.1", port)).is_ok()))
+        .then_some(first)
 }
 
-fn runs_already(data: &Path, nodes: &[NodeReport]) -> String {
+fn already_running_message(data_dir: &Path, nodes: &[NodeProcessReport]) -> String {
     let running = nodes.iter().filter_map(|node| Some(format!("{} (PID {})", node.name, node.pid?)));
     let running: Vec<String> = running.collect();
     format!(
         "a cluster is already running in {}: {}. Stop it with Ctrl-C in its terminal, or use --data to \
          choose another directory",
-        data.display(),
+        data_dir.display(),
         running.join(", ")
     )
 }
 
 /// Serves the control socket, waits until all nodes are ready, and then keeps refreshing the node table.
 /// Returns only on an error.
-async fn watch(cluster: &Arc<LocalCluster>, output: &Output) -> Result<(), CliError> {
+async fn monitor_cluster(cluster: &Arc<LocalCluster>, output: &Output) -> Result<(), CliError> {
     control::serve(cluster.clone())?;
     let mut ready = 0;
     cluster
-        .wait_ready(|views| {
+        .wait_until_ready(|views| {
             let count = views.iter().filter(|view| view.is_ready()).count();
             if count != ready {
                 ready = count;
-                output.note(format!("{ready} of {} nodes are ready", views.len()));
+                output.print_note(format!("{ready} of {} nodes are ready", views.len()));
             }
         })
         .await?;
-    announce(cluster, output);
+    print_getting_started(cluster, output);
     let mut table = LiveTable::new(output);
     loop {
-        let views: Vec<NodeView> = cluster.views(false).await;
-        table.show(&views, &cluster.links().report());
+        let views: Vec<NodeView> = cluster.fetch_node_views(false).await;
+        table.update(&views, &cluster.links().link_reports());
         if let Err(error) = cluster.check_alive().await {
             table.warn(&error.to_string());
         }
-        tokio::time::sleep(REFRESH).await;
+        tokio::time::sleep(REFRESH_INTERVAL).await;
     }
 }
 
-fn announce(cluster: &LocalCluster, output: &Output) {
-    let (state, dir) = (cluster.state(), cluster.plan().dir.display());
+fn print_getting_started(cluster: &LocalCluster, output: &Output) {
+    let state = cluster.state();
+    let dir = cluster.spec().dir.display();
     let first = &state.nodes[0];
-    let (near, far) = (&first.region, state.regions.last().unwrap_or(&first.region));
-    let (name, flag) = (&first.name, format!("--data {dir}"));
-    output.line("");
-    output.line("The cluster is up. In another terminal:");
+    let first_region = &first.region;
+    let last_region = state.regions.last().unwrap_or(&first.region);
+    let name = &first.name;
+    let flag = format!("--data {dir}");
+    output.print_line("");
+    output.print_line("The cluster is up. In another terminal:");
     for command in [
-        format!("session create --region {near} --attr user=alice"),
-        format!("session get ID --region {far}"),
+        format!("session create --region {first_region} --attr user=alice"),
+        format!("session get ID --region {last_region}"),
         "status --digests".to_owned(),
-        format!("link isolate {far}"),
+        format!("link isolate {last_region}"),
         "link heal --all".to_owned(),
         format!("node kill {name}"),
         format!("node restart {name}"),
     ] {
-        output.line(format!("  sojourn {flag} {command}"));
+        output.print_line(format!("  sojourn {flag} {command}"));
     }
-    output.line("");
-    output.line(format!("endpoint      {} (cluster ID {})", first.address, state.cluster_id));
-    output.line(format!("CA            {}", state.ca_file.display()));
-    output.line(format!("certificate   {}", state.cert_file.display()));
-    output.line(format!("private key   {}", state.key_file.display()));
-    output.line(format!("logs          {dir}/logs"));
-    if let Some(address) = cluster.plan().operations(first) {
-        let password = cluster.plan().console_password();
-        output.line(format!("console       http://{address}/ (password in {})", password.display()));
-        output.line(format!("metrics       http://{address}/metrics (other nodes use the following ports)"));
+    output.print_line("");
+    output.print_line(format!("endpoint      {} (cluster ID {})", first.address, state.cluster_id));
+    output.print_line(format!("CA            {}", state.ca_file.display()));
+    output.print_line(format!("certificate   {}", state.cert_file.display()));
+    output.print_line(format!("private key   {}", state.key_file.display()));
+    output.print_line(format!("logs          {dir}/logs"));
+    if let Some(address) = cluster.spec().operations_address(first) {
+        let password = cluster.spec().console_password_file();
+        output.print_line(format!("console       http://{address}/ (password in {})", password.display()));
+        output.print_line(format!(
+            "metrics       http://{address}/metrics (other nodes use the following ports)"
+        ));
     }
-    if let Some(address) = cluster.plan().redis(first) {
-        output.line(format!("redis         {address} (other nodes use the following ports)"));
+    if let Some(address) = cluster.spec().redis_address(first) {
+        output.print_line(format!("redis         {address} (other nodes use the following ports)"));
     }
-    output.line("Ctrl-C stops all nodes and keeps their data.");
-    output.line("");
-    output.json_line(&json!({ "event": "ready", "cluster": state }));
+    output.print_line("Ctrl-C stops all nodes and keeps their data.");
+    output.print_line("");
+    output.print_json_line(&json!({ "event": "ready", "cluster": state }));
 }
 
 /// Listeners for SIGINT and SIGTERM, either of which stops the cluster.
-struct Stop {
+struct ShutdownSignals {
     interrupt: tokio::signal::unix::Signal,
     terminate: tokio::signal::unix::Signal,
 }
 
-impl Stop {
+impl ShutdownSignals {
     fn new() -> Result<Self, CliError> {
         let listen = |kind| signal(kind).map_err(|error| CliError::io("cannot listen for signals", error));
         Ok(Self { interrupt: listen(SignalKind::interrupt())?, terminate: listen(SignalKind::terminate())? })

@@ -4,7 +4,7 @@
 use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
 use serde_json::json;
 use sojourn_toolkit::cluster::{LinkReport, NodeView};
-use sojourn_toolkit::output::{Output, Table, plain};
+use sojourn_toolkit::output::{Output, Table, escape_for_terminal};
 use sojourn_toolkit::wan::LinkMode;
 
 /// A continuously updated table of the local cluster's nodes.
@@ -12,20 +12,20 @@ pub(super) struct LiveTable<'a> {
     output: &'a Output,
     /// The terminal area and one bar per row, or `None` if the output is not interactive.
     screen: Option<(MultiProgress, Vec<ProgressBar>)>,
-    last: Vec<String>,
+    last_printed_states: Vec<String>,
 }
 
 impl<'a> LiveTable<'a> {
     /// Creates the table. Nothing is drawn until the first update.
     pub(super) fn new(output: &'a Output) -> Self {
         let screen = output.is_interactive().then(|| (MultiProgress::new(), Vec::new()));
-        Self { output, screen, last: Vec::new() }
+        Self { output, screen, last_printed_states: Vec::new() }
     }
 
     /// Redraws the table with the current state of the nodes and links.
-    pub(super) fn show(&mut self, views: &[NodeView], links: &[LinkReport]) {
+    pub(super) fn update(&mut self, views: &[NodeView], links: &[LinkReport]) {
         match &mut self.screen {
-            Some((screen, bars)) => repaint(screen, bars, &rows(views, links)),
+            Some((screen, bars)) => repaint(screen, bars, &render_rows(views, links)),
             None => self.print_changes(views, links),
         }
     }
@@ -36,24 +36,26 @@ impl<'a> LiveTable<'a> {
         for line in text.lines() {
             match &self.screen {
                 // Ignore write errors: there is no other place to show the warning.
-                Some((screen, _)) => drop(screen.println(plain(line))),
-                None => self.output.note(line),
+                Some((screen, _)) => drop(screen.println(escape_for_terminal(line))),
+                None => self.output.print_note(line),
             }
         }
     }
 
     fn print_changes(&mut self, views: &[NodeView], links: &[LinkReport]) {
-        let states: Vec<String> = views.iter().map(NodeView::readiness).chain([cuts(links)]).collect();
-        if states == self.last {
+        let states: Vec<String> =
+            views.iter().map(NodeView::readiness_description).chain([format_cut_links(links)]).collect();
+        if states == self.last_printed_states {
             return;
         }
-        self.last = states;
-        for row in rows(views, links) {
-            self.output.line(row);
+        self.last_printed_states = states;
+        for row in render_rows(views, links) {
+            self.output.print_line(row);
         }
-        let node = |view: &NodeView| json!({ "name": view.node.name, "state": view.readiness() });
+        let node = |view: &NodeView| json!({ "name": view.node.name, "state": view.readiness_description() });
         let nodes: Vec<_> = views.iter().map(node).collect();
-        self.output.json_line(&json!({ "event": "changed", "nodes": nodes, "cut": cuts(links) }));
+        self.output
+            .print_json_line(&json!({ "event": "changed", "nodes": nodes, "cut": format_cut_links(links) }));
     }
 }
 
@@ -68,24 +70,24 @@ fn repaint(screen: &MultiProgress, bars: &mut Vec<ProgressBar>, rows: &[String])
     }
 }
 
-fn rows(views: &[NodeView], links: &[LinkReport]) -> Vec<String> {
+fn render_rows(views: &[NodeView], links: &[LinkReport]) -> Vec<String> {
     let mut table = Table::new(["NODE", "REGION", "STATE", "SESSIONS", "LAG"]);
     for view in views {
         let sessions = view.live_sessions().map(|count| count.to_string()).unwrap_or_default();
-        table.row([
+        table.add_row([
             view.node.name.clone(),
             view.node.region.clone(),
-            view.readiness(),
+            view.readiness_description(),
             sessions,
             format!("{} ms", view.lag_ms()),
         ]);
     }
     let mut rows = table.render();
-    rows.push(format!("cut links: {}", cuts(links)));
+    rows.push(format!("cut links: {}", format_cut_links(links)));
     rows
 }
 
-fn cuts(links: &[LinkReport]) -> String {
+fn format_cut_links(links: &[LinkReport]) -> String {
     let cut: Vec<String> = links
         .iter()
         .filter(|link| link.mode != LinkMode::Up)

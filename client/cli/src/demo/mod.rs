@@ -1,69 +1,69 @@
 //! The `sojourn demo` command. It runs a real local cluster through a login, a network partition, a logout
 //! and recovery.
 
-mod cast;
-mod checks;
-mod story;
+mod apps;
+mod scenario;
+mod transcript;
 
 use std::path::Path;
 
 use serde_json::json;
 use sojourn_toolkit::args::shared::ClusterShape;
-use sojourn_toolkit::cluster::{LocalCluster, Plan, free_base_port};
+use sojourn_toolkit::cluster::{LocalCluster, LocalClusterSpec, find_free_base_port};
 use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::host;
 use sojourn_toolkit::output::Output;
 
-use self::cast::Cast;
-use self::checks::Transcript;
+use self::apps::RegionalApps;
+use self::transcript::Transcript;
 use crate::args::DemoArgs;
 
 const NODES_PER_REGION: u16 = 3;
 
 /// Runs the demo in a temporary directory, and fails if any of its checks fails.
 pub(crate) async fn run(args: DemoArgs, output: &Output) -> Result<(), CliError> {
-    let folder = tempfile::Builder::new()
+    let temp_dir = tempfile::Builder::new()
         .prefix("sojourn-demo-")
         .tempdir()
         .map_err(|error| CliError::io("cannot create a temporary directory", error))?;
     let outcome = tokio::select! {
-        outcome = play(folder.path(), &args, output) => outcome,
+        outcome = run_in_dir(temp_dir.path(), &args, output) => outcome,
         _ = tokio::signal::ctrl_c() => Err(CliError::Failed("interrupted".into())),
     };
     if args.keep {
-        output.note(format!("kept the cluster's files in {}", folder.keep().display()));
+        output.print_note(format!("kept the cluster's files in {}", temp_dir.keep().display()));
     }
     outcome
 }
 
-async fn play(folder: &Path, args: &DemoArgs, output: &Output) -> Result<(), CliError> {
+async fn run_in_dir(dir: &Path, args: &DemoArgs, output: &Output) -> Result<(), CliError> {
     let started = host::now();
-    let cluster = LocalCluster::start(plan(folder, args)?).await?;
+    let cluster = LocalCluster::start(demo_cluster_plan(dir, args)?).await?;
     let mut transcript = Transcript::new(output, started);
-    transcript.scene(&format!(
+    transcript.start_step(&format!(
         "Start three regions of three nodes, with {} ms one-way latency between regions",
         args.wan.as_millis()
     ));
-    cluster.wait_ready(|_| ()).await?;
+    cluster.wait_until_ready(|_| ()).await?;
     transcript.check(
         "nine nodes are ready",
         9,
-        cluster.views(false).await.iter().filter(|v| v.is_ready()).count(),
+        cluster.fetch_node_views(false).await.iter().filter(|v| v.is_ready()).count(),
     );
-    let told = match Cast::meet(&cluster).await {
-        Ok(cast) => story::tell(&cluster, &cast, &mut transcript).await,
+    let scenario_result = match RegionalApps::connect(&cluster).await {
+        Ok(apps) => scenario::run_scenario(&cluster, &apps, &mut transcript).await,
         Err(error) => Err(error),
     };
-    if let Err(error) = told {
+    if let Err(error) = scenario_result {
         transcript.check("the demo runs to completion", String::new(), error.to_string());
     }
     cluster.stop().await?;
-    finish(&transcript, output)
+    report_results(&transcript, output)
 }
 
-fn plan(folder: &Path, args: &DemoArgs) -> Result<Plan, CliError> {
+fn demo_cluster_plan(dir: &Path, args: &DemoArgs) -> Result<LocalClusterSpec, CliError> {
     let regions = vec!["eu".to_owned(), "us".to_owned(), "ap".to_owned()];
-    let base_port = free_base_port(regions.len() * usize::from(NODES_PER_REGION))?;
+    let base_port = find_free_base_port(regions.len() * usize::from(NODES_PER_REGION))?;
     let shape = ClusterShape {
         regions: Some(regions),
         nodes: Some(NODES_PER_REGION),
@@ -71,19 +71,20 @@ fn plan(folder: &Path, args: &DemoArgs) -> Result<Plan, CliError> {
         wan_jitter: args.wan / 20,
         wan_bandwidth: None,
     };
-    Plan::new(folder, &shape, Some(base_port))
+    LocalClusterSpec::new(dir, &shape, Some(base_port))
 }
 
-fn finish(transcript: &Transcript<'_>, output: &Output) -> Result<(), CliError> {
-    let (total, failed) = (transcript.checks().len(), transcript.failed());
+fn report_results(transcript: &Transcript<'_>, output: &Output) -> Result<(), CliError> {
+    let total = transcript.checks().len();
+    let failed = transcript.failed_count();
     let seconds = transcript.elapsed().as_secs_f64();
-    output.json(&json!({
+    output.print_json(&json!({
         "checks": transcript.checks(), "failed": failed, "seconds": seconds,
     }));
     if failed > 0 {
         return Err(CliError::ChecksFailed(format!("{failed} of {total} checks failed")));
     }
-    output.line("");
-    output.line(format!("✓ all {total} checks passed in {seconds:.1} s"));
+    output.print_line("");
+    output.print_line(format!("✓ all {total} checks passed in {seconds:.1} s"));
     Ok(())
 }

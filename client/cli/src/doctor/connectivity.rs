@@ -12,43 +12,43 @@ pub(super) struct Connectivity<'a> {
     /// reports it as down.
     links: BTreeMap<(&'a str, &'a str), bool>,
     /// The names of the nodes that respond, or that a responding node is connected to.
-    running: BTreeSet<&'a str>,
+    running_nodes: BTreeSet<&'a str>,
 }
 
 /// The known links between the running nodes of two regions, or within one region.
 #[derive(Default)]
 pub(super) struct RegionLinks<'a> {
-    pub(super) up: usize,
-    pub(super) down: Vec<(&'a str, &'a str)>,
+    pub(super) up_count: usize,
+    pub(super) down_links: Vec<(&'a str, &'a str)>,
 }
 
 impl<'a> Connectivity<'a> {
-    pub(super) fn of(views: &'a [NodeView]) -> Self {
+    pub(super) fn from_views(views: &'a [NodeView]) -> Self {
         let mut links = BTreeMap::new();
-        let mut running = BTreeSet::new();
+        let mut running_nodes = BTreeSet::new();
         for view in views {
             let Ok(status) = &view.status else { continue };
-            running.insert(view.node.name.as_str());
+            running_nodes.insert(view.node.name.as_str());
             for peer in &status.peers {
-                *links.entry(ordered(&view.node.name, &peer.name)).or_insert(true) &= peer.connected;
+                *links.entry(sorted_pair(&view.node.name, &peer.name)).or_insert(true) &= peer.connected;
                 if peer.connected {
-                    running.insert(peer.name.as_str());
+                    running_nodes.insert(peer.name.as_str());
                 }
             }
         }
-        Self { views, links, running }
+        Self { views, links, running_nodes }
     }
 
     pub(super) fn is_running(&self, view: &NodeView) -> bool {
-        self.running.contains(view.node.name.as_str())
+        self.running_nodes.contains(view.node.name.as_str())
     }
 
     /// Returns whether two nodes are connected, or `None` if neither reports on the link.
-    pub(super) fn link(&self, one: &'a NodeView, other: &'a NodeView) -> Option<bool> {
-        self.links.get(&ordered(&one.node.name, &other.node.name)).copied()
+    pub(super) fn is_link_up(&self, first: &'a NodeView, second: &'a NodeView) -> Option<bool> {
+        self.links.get(&sorted_pair(&first.node.name, &second.node.name)).copied()
     }
 
-    pub(super) fn regions(&self) -> BTreeMap<&'a str, Vec<&'a NodeView>> {
+    pub(super) fn nodes_by_region(&self) -> BTreeMap<&'a str, Vec<&'a NodeView>> {
         let mut regions: BTreeMap<&str, Vec<&NodeView>> = BTreeMap::new();
         for view in self.views {
             regions.entry(&view.node.region).or_default().push(view);
@@ -61,14 +61,15 @@ impl<'a> Connectivity<'a> {
     pub(super) fn region_links(&self) -> BTreeMap<(&'a str, &'a str), RegionLinks<'a>> {
         let running: Vec<&NodeView> = self.views.iter().filter(|view| self.is_running(view)).collect();
         let mut by_regions: BTreeMap<_, RegionLinks<'_>> = BTreeMap::new();
-        for (at, one) in running.iter().enumerate() {
-            for other in &running[at + 1..] {
-                let Some(is_up) = self.link(one, other) else { continue };
-                let links = by_regions.entry(ordered(&one.node.region, &other.node.region)).or_default();
+        for (index, first) in running.iter().enumerate() {
+            for second in &running[index + 1..] {
+                let Some(is_up) = self.is_link_up(first, second) else { continue };
+                let links =
+                    by_regions.entry(sorted_pair(&first.node.region, &second.node.region)).or_default();
                 if is_up {
-                    links.up += 1;
+                    links.up_count += 1;
                 } else {
-                    links.down.push((&one.node.name, &other.node.name));
+                    links.down_links.push((&first.node.name, &second.node.name));
                 }
             }
         }
@@ -77,14 +78,14 @@ impl<'a> Connectivity<'a> {
 
     /// Splits the running regions into groups that can still replicate to each other, directly or through
     /// another region. More than one group means a network partition.
-    pub(super) fn sides(&self) -> Vec<BTreeSet<&'a str>> {
+    pub(super) fn connected_region_groups(&self) -> Vec<BTreeSet<&'a str>> {
         let is_running = |nodes: &Vec<&NodeView>| nodes.iter().any(|view| self.is_running(view));
-        let running = self.regions().into_iter().filter(|(_, nodes)| is_running(nodes));
+        let running = self.nodes_by_region().into_iter().filter(|(_, nodes)| is_running(nodes));
         let mut sides: Vec<BTreeSet<&str>> = running.map(|(region, _)| BTreeSet::from([region])).collect();
         // Start with one group per region, and merge two groups wherever a link between them is up.
-        for ((one, other), _) in self.region_links().into_iter().filter(|(_, links)| links.up > 0) {
+        for ((first, second), _) in self.region_links().into_iter().filter(|(_, links)| links.up_count > 0) {
             let (joined, apart): (Vec<_>, Vec<_>) =
-                sides.into_iter().partition(|side| side.contains(one) || side.contains(other));
+                sides.into_iter().partition(|side| side.contains(first) || side.contains(second));
             sides = apart;
             sides.push(joined.into_iter().flatten().collect());
         }
@@ -93,6 +94,6 @@ impl<'a> Connectivity<'a> {
     }
 }
 
-fn ordered<'a>(one: &'a str, other: &'a str) -> (&'a str, &'a str) {
-    (one.min(other), one.max(other))
+fn sorted_pair<'a>(first: &'a str, second: &'a str) -> (&'a str, &'a str) {
+    (first.min(second), first.max(second))
 }

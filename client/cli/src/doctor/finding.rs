@@ -4,7 +4,7 @@ use serde::Serialize;
 use sojourn_toolkit::output::Output;
 
 /// The maximum number of items to name in a list, so that a finding stays short in a large cluster.
-const LISTED_MAX: usize = 8;
+const LIST_ITEMS_MAX: usize = 8;
 
 /// The machine-readable category of a finding. The variants are ordered from most to least urgent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -51,11 +51,11 @@ impl Finding {
         }
     }
 
-    pub(super) fn effect(self, effect: impl Into<String>) -> Self {
+    pub(super) fn with_effect(self, effect: impl Into<String>) -> Self {
         Self { effect: effect.into(), ..self }
     }
 
-    pub(super) fn remedy(self, remedy: impl Into<String>) -> Self {
+    pub(super) fn with_remedy(self, remedy: impl Into<String>) -> Self {
         Self { remedy: remedy.into(), ..self }
     }
 
@@ -65,19 +65,20 @@ impl Finding {
     }
 
     pub(super) fn print(&self, output: &Output) {
-        output.line(format!("✗ {}", self.headline()));
+        output.print_line(format!("✗ {}", self.headline()));
         for (label, text) in [("Effect", &self.effect), ("Remedy", &self.remedy)] {
             if !text.is_empty() {
-                output.line(format!("  {label}: {text}"));
+                output.print_line(format!("  {label}: {text}"));
             }
         }
     }
 }
 
 /// Joins items with commas. After `LIST_ITEMS_MAX` items, summarizes the rest as "and N more".
-pub(super) fn list(items: impl IntoIterator<Item = impl AsRef<str>>) -> String {
+pub(super) fn format_list(items: impl IntoIterator<Item = impl AsRef<str>>) -> String {
     let mut items = items.into_iter();
-    let listed: Vec<String> = items.by_ref().take(LISTED_MAX).map(|item| item.as_ref().to_owned()).collect();
+    let listed: Vec<String> =
+        items.by_ref().take(LIST_ITEMS_MAX).map(|item| item.as_ref().to_owned()).collect();
     match items.count() {
         0 => listed.join(", "),
         more => format!("{} and {more} more", listed.join(", ")),

@@ -8,7 +8,7 @@ mod nodes;
 
 use std::time::Duration;
 
-use sojourn_toolkit::cluster::{NodeView, Place, compare_digests, views_of};
+use sojourn_toolkit::cluster::{ClusterLocation, NodeView, compare_digests, fetch_member_views};
 use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::host;
 use sojourn_toolkit::output::Output;
@@ -17,34 +17,37 @@ use self::connectivity::Connectivity;
 pub(crate) use self::finding::{Cause, Finding};
 
 /// How long a node may take to respond.
-const TIMEOUT: Duration = Duration::from_secs(10);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long to wait for in-flight writes to arrive before comparing differing digests again.
-const SETTLE: Duration = Duration::from_secs(2);
+const DIGEST_RECHECK_DELAY: Duration = Duration::from_secs(2);
 
 /// Checks every node and prints the findings.
-pub(crate) async fn run(place: &Place, output: &Output) -> Result<(), CliError> {
-    let views = views_of(place, TIMEOUT, true).await?;
-    let mut findings = examine(&views, host::unix_ms());
+pub(crate) async fn run(target: &ClusterLocation, output: &Output) -> Result<(), CliError> {
+    let views = fetch_member_views(target, STATUS_TIMEOUT, true).await?;
+    let mut findings = diagnose(&views, host::unix_ms());
     // Replicas are expected to differ during a network partition or catch-up, so do not report that as a
     // separate problem.
-    let explains = |finding: &Finding| {
+    let explains_divergence = |finding: &Finding| {
         matches!(
             finding.cause,
             Cause::NetworkPartition | Cause::LinksDown | Cause::NotReady | Cause::ReplicationLag
         )
     };
-    if !findings.iter().any(explains) && !compare_digests(&views).differing.is_empty() {
-        tokio::time::sleep(SETTLE).await;
-        findings.extend(divergence(&views, &views_of(place, TIMEOUT, true).await?));
+    if !findings.iter().any(explains_divergence) && !compare_digests(&views).divergent_partitions.is_empty() {
+        tokio::time::sleep(DIGEST_RECHECK_DELAY).await;
+        findings.extend(find_lasting_divergence(
+            &views,
+            &fetch_member_views(target, STATUS_TIMEOUT, true).await?,
+        ));
     }
-    output.json(&findings);
+    output.print_json(&findings);
     for finding in &findings {
         finding.print(output);
     }
     match findings.len() {
         0 => {
-            output.line(format!("✓ no problems found; nodes checked: {}", views.len()));
+            output.print_line(format!("✓ no problems found; nodes checked: {}", views.len()));
             Ok(())
         }
         1 => Err(CliError::ChecksFailed("found 1 problem".to_owned())),
@@ -53,8 +56,8 @@ pub(crate) async fn run(place: &Place, output: &Output) -> Result<(), CliError> 
 }
 
 /// Returns the problems that the nodes' statuses reveal, most urgent first.
-pub(crate) fn examine(views: &[NodeView], now_ms: u64) -> Vec<Finding> {
-    let mut findings = network::findings(&Connectivity::of(views));
+pub(crate) fn diagnose(views: &[NodeView], now_ms: u64) -> Vec<Finding> {
+    let mut findings = network::findings(&Connectivity::from_views(views));
     findings.extend(nodes::findings(views, now_ms));
     findings.sort_by_key(|finding| finding.cause);
     findings
@@ -63,24 +66,27 @@ pub(crate) fn examine(views: &[NodeView], now_ms: u64) -> Vec<Finding> {
 /// Returns a finding if some partitions have replicas that differ in two successive rounds of digests.
 /// Ignores partitions whose digests changed between the rounds, because replicas of a busy partition always
 /// differ briefly.
-fn divergence(before: &[NodeView], after: &[NodeView]) -> Option<Finding> {
+fn find_lasting_divergence(before: &[NodeView], after: &[NodeView]) -> Option<Finding> {
     let digests = |views: &[NodeView], partition: u32| -> Vec<_> {
-        let all = views.iter().flat_map(|view| view.status.iter().flat_map(|status| &status.digests));
-        all.filter(|digest| digest.partition == partition).map(|digest| digest.digest.clone()).collect()
+        let all_digests = views.iter().flat_map(|view| view.status.iter().flat_map(|status| &status.digests));
+        all_digests
+            .filter(|digest| digest.partition == partition)
+            .map(|digest| digest.digest.clone())
+            .collect()
     };
-    let mut differing = compare_digests(after).differing;
+    let mut differing = compare_digests(after).divergent_partitions;
     differing.retain(|partition, _| digests(before, *partition) == digests(after, *partition));
-    let (partition, sides) = differing.first_key_value()?;
-    let sides: Vec<String> = sides.iter().map(finding::list).collect();
+    let (partition, replica_groups) = differing.first_key_value()?;
+    let replica_groups: Vec<String> = replica_groups.iter().map(finding::format_list).collect();
     let problem = format!(
         "the replicas of {} partitions differ (partition {partition}: {})",
         differing.len(),
-        sides.join(" ≠ ")
+        replica_groups.join(" ≠ ")
     );
     Some(
         Finding::new(Cause::ReplicasDiffer, "the cluster", problem)
-            .effect("Reads of these partitions may return different results at different nodes.")
-            .remedy(
+            .with_effect("Reads of these partitions may return different results at different nodes.")
+            .with_remedy(
                 "Anti-entropy should repair this. If it persists, list the partitions with `sojourn status --digests` \
                  and check those nodes' logs for disk errors.",
             ),

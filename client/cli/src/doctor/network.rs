@@ -4,17 +4,17 @@
 use sojourn_toolkit::cluster::NodeView;
 
 use super::connectivity::Connectivity;
-use super::finding::{Cause, Finding, list};
+use super::finding::{Cause, Finding, format_list};
 
 pub(super) fn findings(network: &Connectivity<'_>) -> Vec<Finding> {
-    let mut findings = unresponsive(network);
-    findings.extend(partitions(network));
-    findings.extend(raft(network));
+    let mut findings = find_unresponsive_nodes(network);
+    findings.extend(find_network_partitions(network));
+    findings.extend(find_raft_problem(network));
     findings
 }
 
-fn names<'a>(views: impl IntoIterator<Item = &'a &'a NodeView>) -> String {
-    list(views.into_iter().map(|view| &view.node.name))
+fn format_node_names<'a>(views: impl IntoIterator<Item = &'a &'a NodeView>) -> String {
+    format_list(views.into_iter().map(|view| &view.node.name))
 }
 
 /// Formats the first status error among `views`, to show as a representative example.
@@ -23,20 +23,20 @@ fn first_error(views: &[&NodeView]) -> String {
     errors.take(1).map(|(name, error)| format!("{name}: {error}")).collect()
 }
 
-fn unresponsive(network: &Connectivity<'_>) -> Vec<Finding> {
+fn find_unresponsive_nodes(network: &Connectivity<'_>) -> Vec<Finding> {
     let mut findings = Vec::new();
-    for (region, nodes) in network.regions() {
+    for (region, nodes) in network.nodes_by_region() {
         let down: Vec<&NodeView> = nodes.iter().copied().filter(|view| !network.is_running(view)).collect();
         let error = first_error(&down);
         if down.len() == nodes.len() {
             let problem = format!("down, or behind a network partition: no node responds ({error})");
             findings.push(
                 Finding::new(Cause::RegionUnreachable, format!("region {region}"), problem)
-                    .effect(
+                    .with_effect(
                         "The other regions keep serving, but without this region's latest writes and logouts. \
                          Requests at EACH_QUORUM or ALL do not succeed.",
                     )
-                    .remedy(format!(
+                    .with_remedy(format!(
                         "Send its users to another region. It catches up when it returns. If it is permanently lost, \
                          run `sojourn region remove {region}`."
                     )),
@@ -45,12 +45,12 @@ fn unresponsive(network: &Connectivity<'_>) -> Vec<Finding> {
             let problem =
                 format!("{} of {} nodes in region {region} unreachable ({error})", down.len(), nodes.len());
             findings.push(
-                Finding::new(Cause::NodesUnreachable, names(&down), problem)
-                    .effect(
+                Finding::new(Cause::NodesUnreachable, format_node_names(&down), problem)
+                    .with_effect(
                         "The remaining replicas serve the sessions. Requests at ALL do not succeed, nor do those at \
                          LOCAL_QUORUM where most replicas of a session are down.",
                     )
-                    .remedy("Start the nodes or restore their network. After a disk loss, run `sojourn node replace`."),
+                    .with_remedy("Start the nodes or restore their network. After a disk loss, run `sojourn node replace`."),
             );
         }
     }
@@ -61,9 +61,9 @@ fn unresponsive(network: &Connectivity<'_>) -> Vec<Finding> {
         let problem =
             format!("connected to other nodes, but no status is available ({})", first_error(&hidden));
         findings.push(
-            Finding::new(Cause::StatusUnavailable, names(&hidden), problem)
-                .effect("Unknown: these nodes could not be checked.")
-                .remedy(
+            Finding::new(Cause::StatusUnavailable, format_node_names(&hidden), problem)
+                .with_effect("Unknown: these nodes could not be checked.")
+                .with_remedy(
                     "Check the network path from this machine, and the grants of your client certificate.",
                 ),
         );
@@ -71,69 +71,79 @@ fn unresponsive(network: &Connectivity<'_>) -> Vec<Finding> {
     findings
 }
 
-fn partitions(network: &Connectivity<'_>) -> Vec<Finding> {
-    const REMEDY: &str = "Restore connectivity between the nodes' ports, in both directions. Replicas then catch up \
+fn find_network_partitions(network: &Connectivity<'_>) -> Vec<Finding> {
+    const CONNECTIVITY_REMEDY: &str = "Restore connectivity between the nodes' ports, in both directions. Replicas then catch up \
                           automatically.";
-    let sides = network.sides();
+    let sides = network.connected_region_groups();
     let mut findings = Vec::new();
     if sides.len() > 1 {
-        let described: Vec<String> = sides.iter().map(|side| format!("[{}]", list(side))).collect();
+        let described: Vec<String> = sides.iter().map(|side| format!("[{}]", format_list(side))).collect();
         let problem = format!("network partition between regions {}", described.join(" and "));
         findings.push(
             Finding::new(Cause::NetworkPartition, "the cluster", problem)
-                .effect(
+                .with_effect(
                     "Each side keeps serving, but writes and logouts do not cross: a session that is logged out on \
                      one side stays valid on the other. Requests at EACH_QUORUM or ALL do not succeed.",
                 )
-                .remedy(REMEDY),
+                .with_remedy(CONNECTIVITY_REMEDY),
         );
     }
-    for ((one, other), links) in network.region_links() {
+    for ((first, second), links) in network.region_links() {
         // Regions on different sides are already covered by the finding above.
-        let Some(side) = sides.iter().find(|side| side.contains(one) && side.contains(other)) else {
+        let Some(side) = sides.iter().find(|side| side.contains(first) && side.contains(second)) else {
             continue;
         };
-        if links.down.is_empty() {
+        if links.down_links.is_empty() {
             continue;
         }
-        let finding = if links.up == 0 && one != other {
-            let relays = list(side.iter().filter(|region| ![one, other].contains(region)));
+        let finding = if links.up_count == 0 && first != second {
+            let relays = format_list(side.iter().filter(|region| ![first, second].contains(region)));
             let problem = "partial network partition: these regions cannot reach each other directly";
-            Finding::new(Cause::NetworkPartition, format!("regions {one} and {other}"), problem).effect(format!(
+            Finding::new(Cause::NetworkPartition, format!("regions {first} and {second}"), problem).with_effect(format!(
                 "Both keep serving. Their writes and logouts are relayed through {relays}, with more lag. Requests \
                  at EACH_QUORUM or ALL may not succeed."
             ))
         } else {
-            let about =
-                if one == other { format!("region {one}") } else { format!("regions {one} and {other}") };
-            let pairs = list(links.down.iter().map(|(from, to)| format!("{from} to {to}")));
-            let total = links.up + links.down.len();
-            let problem = format!("{} of {total} links between nodes are down: {pairs}", links.down.len());
-            Finding::new(Cause::LinksDown, about, problem)
-                .effect("Replication lag may grow, and requests that need a quorum may fail at these nodes.")
+            let about = if first == second {
+                format!("region {first}")
+            } else {
+                format!("regions {first} and {second}")
+            };
+            let pairs = format_list(links.down_links.iter().map(|(from, to)| format!("{from} to {to}")));
+            let total = links.up_count + links.down_links.len();
+            let problem =
+                format!("{} of {total} links between nodes are down: {pairs}", links.down_links.len());
+            Finding::new(Cause::LinksDown, about, problem).with_effect(
+                "Replication lag may grow, and requests that need a quorum may fail at these nodes.",
+            )
         };
-        findings.push(finding.remedy(REMEDY));
+        findings.push(finding.with_remedy(CONNECTIVITY_REMEDY));
     }
     findings
 }
 
 /// Detects a lost Raft majority or a missing leader. Infers the majority from the links between voters,
 /// because nodes keep reporting their last leader after it is gone.
-fn raft(network: &Connectivity<'_>) -> Option<Finding> {
-    const EFFECT: &str = "Sessions are not affected. Nodes and regions cannot be added, drained or removed.";
+fn find_raft_problem(network: &Connectivity<'_>) -> Option<Finding> {
+    const RAFT_OUTAGE_EFFECT: &str =
+        "Sessions are not affected. Nodes and regions cannot be added, drained or removed.";
     let voters: Vec<&NodeView> = network.views.iter().filter(|view| view.is_voter).collect();
     let (running, down): (Vec<&NodeView>, Vec<&NodeView>) =
         voters.iter().partition(|view| network.is_running(view));
     // Count unknown links as up. A voter has no link to itself, so this also counts the voter.
-    let reach =
-        |voter: &&NodeView| running.iter().filter(|other| network.link(voter, other) != Some(false)).count();
-    let reachable = running.iter().map(reach).max().unwrap_or(0);
+    let count_reachable = |voter: &&NodeView| {
+        running.iter().filter(|other| network.is_link_up(voter, other) != Some(false)).count()
+    };
+    let reachable = running.iter().map(count_reachable).max().unwrap_or(0);
     if !voters.is_empty() && 2 * reachable <= voters.len() {
-        let missing =
-            if down.is_empty() { String::new() } else { format!("; unreachable: {}", names(&down)) };
+        let missing = if down.is_empty() {
+            String::new()
+        } else {
+            format!("; unreachable: {}", format_node_names(&down))
+        };
         let problem =
             format!("no Raft majority: only {reachable} of {} voters are connected{missing}", voters.len());
-        return Some(Finding::new(Cause::NoRaftMajority, "the cluster", problem).effect(EFFECT).remedy(
+        return Some(Finding::new(Cause::NoRaftMajority, "the cluster", problem).with_effect(RAFT_OUTAGE_EFFECT).with_remedy(
             "Bring the voters back. Only if they are permanently lost, run `sojournd --recover-majority` on a \
              surviving node; that also removes them, so `region remove` is not needed.",
         ));
@@ -142,7 +152,7 @@ fn raft(network: &Connectivity<'_>) -> Option<Finding> {
     let is_leaderless = statuses.peek().is_some() && statuses.all(|status| status.raft_leader == 0);
     is_leaderless.then(|| {
         Finding::new(Cause::NoRaftLeader, "the cluster", "no Raft leader")
-            .effect(EFFECT)
-            .remedy("An election takes a few seconds. If this persists, check the voters' logs.")
+            .with_effect(RAFT_OUTAGE_EFFECT)
+            .with_remedy("An election takes a few seconds. If this persists, check the voters' logs.")
     })
 }

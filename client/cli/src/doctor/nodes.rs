@@ -7,67 +7,79 @@ use sojourn_client::cluster_types::GetStatusResponse;
 use sojourn_toolkit::cluster::NodeView;
 use sojourn_toolkit::output::human_bytes;
 
-use super::finding::{Cause, Finding, list};
-use crate::times::duration;
+use super::finding::{Cause, Finding, format_list};
+use crate::time_format::human_duration;
 
 /// The clock offset above which a finding is reported, in milliseconds. It is well below the offset at which
 /// a node stops serving.
-const CLOCK_OFFSET_MS: u64 = 100;
+const CLOCK_OFFSET_WARNING_MS: u64 = 100;
 
 /// The remaining certificate lifetime below which a finding is reported, in milliseconds (30 days).
-const CERTIFICATE_MS: u64 = 30 * 24 * 60 * 60 * 1_000;
+const CERTIFICATE_EXPIRY_WARNING_MS: u64 = 30 * 24 * 60 * 60 * 1_000;
 
 /// The minimum free disk space. The log and the database can grow by about this much before any space is
 /// reclaimed.
-const DISK_FREE_BYTES: u64 = 1 << 30;
+const DISK_FREE_BYTES_MIN: u64 = 1 << 30;
 
 /// The replication lag on a working link above which a finding is reported, in milliseconds.
-const LAG_MS: u64 = 5_000;
+const LAG_WARNING_MS: u64 = 5_000;
 
 pub(super) fn findings(views: &[NodeView], now_ms: u64) -> Vec<Finding> {
     let mut findings = Vec::new();
-    for (reason, nodes) in group(views, |status| status.not_ready_reasons.clone()) {
+    for (reason, nodes) in group_nodes_by(views, |status| status.not_ready_reasons.clone()) {
         findings.push(
-            Finding::new(Cause::NotReady, list(nodes), format!("not ready: {reason}"))
-                .effect("Clients use the other nodes of the region, if there are any.")
-                .remedy("If this persists, check the node's log."),
+            Finding::new(Cause::NotReady, format_list(nodes), format!("not ready: {reason}"))
+                .with_effect("Clients use the other nodes of the region, if there are any.")
+                .with_remedy("If this persists, check the node's log."),
         );
     }
-    findings.extend(measured(views, Cause::ReplicationLag, "replication is lagging", lag).map(|finding| {
-        finding
-            .effect("Writes and logouts reach other replicas late.")
-            .remedy("Check the load with `sojourn top`, and the bandwidth between regions.")
-    }));
-    findings.extend(measured(views, Cause::ClockOffset, "the clock is off", clock_offset).map(|finding| {
-        finding
-            .effect("None yet. By default, a node stops serving at an offset of 500 ms.")
-            .remedy("Check time synchronization, for example with `chronyc tracking`.")
-    }));
-    findings.extend(measured(views, Cause::DiskSpace, "disk space is low", low_disk_space).map(|finding| {
-        finding
-            .effect("Compactions may fail, and a node with a full disk rejects writes.")
-            .remedy("Free space or enlarge the disk.")
-    }));
-    let expiry = |status: &GetStatusResponse| certificate_expiry(status, now_ms);
-    findings.extend(measured(views, Cause::CertificateExpiry, "the certificate expires soon", expiry).map(
+    findings.extend(
+        combined_finding(views, Cause::ReplicationLag, "replication is lagging", excessive_lag).map(
+            |finding| {
+                finding
+                    .with_effect("Writes and logouts reach other replicas late.")
+                    .with_remedy("Check the load with `sojourn top`, and the bandwidth between regions.")
+            },
+        ),
+    );
+    findings.extend(
+        combined_finding(views, Cause::ClockOffset, "the clock is off", excessive_clock_offset).map(
+            |finding| {
+                finding
+                    .with_effect("None yet. By default, a node stops serving at an offset of 500 ms.")
+                    .with_remedy("Check time synchronization, for example with `chronyc tracking`.")
+            },
+        ),
+    );
+    findings.extend(combined_finding(views, Cause::DiskSpace, "disk space is low", low_disk_space).map(
         |finding| {
             finding
-                .effect("Once it has expired, clients and other nodes cannot connect.")
-                .remedy("Install a renewed certificate.")
+                .with_effect("Compactions may fail, and a node with a full disk rejects writes.")
+                .with_remedy("Free space or enlarge the disk.")
         },
     ));
-    for (warning, nodes) in group(views, |status| status.warnings.clone()) {
+    let expiry = |status: &GetStatusResponse| imminent_certificate_expiry(status, now_ms);
+    findings.extend(
+        combined_finding(views, Cause::CertificateExpiry, "the certificate expires soon", expiry).map(
+            |finding| {
+                finding
+                    .with_effect("Once it has expired, clients and other nodes cannot connect.")
+                    .with_remedy("Install a renewed certificate.")
+            },
+        ),
+    );
+    for (warning, nodes) in group_nodes_by(views, |status| status.warnings.clone()) {
         // Certificates have their own finding above.
         if !warning.contains("certificate expires") {
-            findings.push(Finding::new(Cause::NodeWarning, list(nodes), warning));
+            findings.push(Finding::new(Cause::NodeWarning, format_list(nodes), warning));
         }
     }
-    findings.extend(mixed_versions(views));
+    findings.extend(find_mixed_versions(views));
     findings
 }
 
 /// Groups the names of the responding nodes by each string that `texts` extracts from their status.
-fn group(
+fn group_nodes_by(
     views: &[NodeView],
     texts: impl Fn(&GetStatusResponse) -> Vec<String>,
 ) -> BTreeMap<String, Vec<&str>> {
@@ -82,50 +94,52 @@ fn group(
 
 /// Returns one finding that covers all nodes for which `measure` returns a value, or `None` if there are no
 /// such nodes.
-fn measured(
+fn combined_finding(
     views: &[NodeView],
     cause: Cause,
     problem: &str,
     measure: impl Fn(&GetStatusResponse) -> Option<String>,
 ) -> Option<Finding> {
-    let of_node = |view: &NodeView| Some((view.node.name.clone(), measure(view.status.as_ref().ok()?)?));
-    let (nodes, values): (Vec<String>, Vec<String>) = views.iter().filter_map(of_node).unzip();
-    (!nodes.is_empty()).then(|| Finding::new(cause, list(&nodes), format!("{problem} ({})", list(values))))
+    let measure_node = |view: &NodeView| Some((view.node.name.clone(), measure(view.status.as_ref().ok()?)?));
+    let (nodes, values): (Vec<String>, Vec<String>) = views.iter().filter_map(measure_node).unzip();
+    (!nodes.is_empty())
+        .then(|| Finding::new(cause, format_list(&nodes), format!("{problem} ({})", format_list(values))))
 }
 
 /// Returns a node's highest replication lag as text, if it exceeds `LAG_WARNING_MS`. Ignores disconnected
 /// peers, because an outage or network partition has its own finding.
-fn lag(status: &GetStatusResponse) -> Option<String> {
+fn excessive_lag(status: &GetStatusResponse) -> Option<String> {
     let lag_ms = status.peers.iter().filter(|peer| peer.connected).map(|peer| peer.lag_ms).max()?;
-    (lag_ms > LAG_MS).then(|| duration(lag_ms))
+    (lag_ms > LAG_WARNING_MS).then(|| human_duration(lag_ms))
 }
 
-fn clock_offset(status: &GetStatusResponse) -> Option<String> {
+fn excessive_clock_offset(status: &GetStatusResponse) -> Option<String> {
     let offset_ms = status.clock_offset_ms.unsigned_abs();
-    (offset_ms > CLOCK_OFFSET_MS).then(|| duration(offset_ms))
+    (offset_ms > CLOCK_OFFSET_WARNING_MS).then(|| human_duration(offset_ms))
 }
 
 /// Returns a node's free disk space as text, if it is too low. The free space must at least equal the data
 /// size, because a compaction copies the data before it frees the old copy.
 fn low_disk_space(status: &GetStatusResponse) -> Option<String> {
     let free_bytes = status.disk_free_bytes?;
-    (free_bytes < status.disk_bytes.max(DISK_FREE_BYTES)).then(|| format!("{} free", human_bytes(free_bytes)))
+    (free_bytes < status.disk_bytes.max(DISK_FREE_BYTES_MIN))
+        .then(|| format!("{} free", human_bytes(free_bytes)))
 }
 
-fn certificate_expiry(status: &GetStatusResponse, now_ms: u64) -> Option<String> {
+fn imminent_certificate_expiry(status: &GetStatusResponse, now_ms: u64) -> Option<String> {
     // Older releases report 0.
     let expires_at_ms = Some(status.certificate_expires_at_ms).filter(|at_ms| *at_ms > 0)?;
-    let left_ms = expires_at_ms.saturating_sub(now_ms);
-    (left_ms < CERTIFICATE_MS).then(|| format!("in {}", duration(left_ms)))
+    let remaining_ms = expires_at_ms.saturating_sub(now_ms);
+    (remaining_ms < CERTIFICATE_EXPIRY_WARNING_MS).then(|| format!("in {}", human_duration(remaining_ms)))
 }
 
-fn mixed_versions(views: &[NodeView]) -> Option<Finding> {
-    let by_version = group(views, |status| vec![status.version.clone()]);
+fn find_mixed_versions(views: &[NodeView]) -> Option<Finding> {
+    let by_version = group_nodes_by(views, |status| vec![status.version.clone()]);
     let versions: Vec<String> =
-        by_version.iter().map(|(version, nodes)| format!("{version} ({})", list(nodes))).collect();
+        by_version.iter().map(|(version, nodes)| format!("{version} ({})", format_list(nodes))).collect();
     (versions.len() > 1).then(|| {
         Finding::new(Cause::MixedVersions, "the cluster", format!("mixed versions: {}", versions.join("; ")))
-            .effect("New features may not work until all nodes are upgraded.")
-            .remedy("Finish the rolling upgrade.")
+            .with_effect("New features may not work until all nodes are upgraded.")
+            .with_remedy("Finish the rolling upgrade.")
     })
 }

@@ -9,9 +9,10 @@ const VOTERS: [&str; 5] = ["ap-1", "eu-1", "eu-2", "us-1", "us-2"];
 
 /// Builds the statuses of a nine-node cluster. Nodes whose names start with a prefix in `down` are stopped.
 /// Each pair of prefixes in `cut_links` disconnects the matching nodes from each other.
-fn cluster(down: &[&str], cut: &[(&str, &str)]) -> Vec<NodeView> {
+fn cluster_views(down: &[&str], cut_links: &[(&str, &str)]) -> Vec<NodeView> {
     let is_down = |name: &str| down.iter().any(|prefix| name.starts_with(prefix));
-    let is_cut = |one: &str, other: &str| cut.iter().any(|(a, b)| one.starts_with(a) && other.starts_with(b));
+    let is_cut =
+        |one: &str, other: &str| cut_links.iter().any(|(a, b)| one.starts_with(a) && other.starts_with(b));
     let view = |name: &str| {
         let peers = NODES.iter().filter(|peer| **peer != name).map(|peer| PeerStatus {
             name: (*peer).into(),
@@ -36,44 +37,44 @@ fn cluster(down: &[&str], cut: &[(&str, &str)]) -> Vec<NodeView> {
 }
 
 fn headlines(views: &[NodeView]) -> Vec<String> {
-    examine(views, 0).iter().map(Finding::headline).collect()
+    diagnose(views, 0).iter().map(Finding::headline).collect()
 }
 
 fn causes(views: &[NodeView]) -> Vec<Cause> {
-    examine(views, 0).iter().map(|finding| finding.cause).collect()
+    diagnose(views, 0).iter().map(|finding| finding.cause).collect()
 }
 
 #[test]
 fn a_healthy_cluster_has_no_findings() {
-    assert_eq!(causes(&cluster(&[], &[])), []);
+    assert_eq!(causes(&cluster_views(&[], &[])), []);
 }
 
 #[test]
-fn a_partition_is_one_finding() {
-    let isolated = cluster(&[], &[("eu", "us"), ("eu", "ap")]);
+fn network_partition_produces_one_finding() {
+    let isolated = cluster_views(&[], &[("eu", "us"), ("eu", "ap")]);
     assert_eq!(headlines(&isolated), ["the cluster: network partition between regions [ap, us] and [eu]"]);
 
-    let relayed = examine(&cluster(&[], &[("eu", "us")]), 0);
+    let relayed = diagnose(&cluster_views(&[], &[("eu", "us")]), 0);
     assert_eq!(relayed.len(), 1);
     assert!(relayed[0].headline().starts_with("regions eu and us: partial network partition"));
     assert!(relayed[0].effect.contains("relayed through ap"));
 
-    let one_link = cluster(&[], &[("eu-1", "eu-3")]);
+    let one_link = cluster_views(&[], &[("eu-1", "eu-3")]);
     assert_eq!(headlines(&one_link), ["region eu: 1 of 3 links between nodes are down: eu-1 to eu-3"]);
 }
 
 #[test]
-fn links_to_stopped_nodes_are_no_partition() {
-    assert_eq!(causes(&cluster(&["eu"], &[])), [Cause::RegionUnreachable]);
+fn stopped_nodes_are_not_reported_as_network_partition() {
+    assert_eq!(causes(&cluster_views(&["eu"], &[])), [Cause::RegionUnreachable]);
     assert_eq!(
-        headlines(&cluster(&["eu-1", "eu-3"], &[])),
+        headlines(&cluster_views(&["eu-1", "eu-3"], &[])),
         ["eu-1, eu-3: 2 of 3 nodes in region eu unreachable (eu-1: refused)"]
     );
 }
 
 #[test]
-fn a_region_that_only_this_machine_cannot_reach_is_not_down() {
-    let mut views = cluster(&[], &[]);
+fn region_unreachable_only_from_cli_is_not_reported_down() {
+    let mut views = cluster_views(&[], &[]);
     for view in views.iter_mut().filter(|view| view.node.region != "ap") {
         view.status = Err("timed out".into());
     }
@@ -81,57 +82,65 @@ fn a_region_that_only_this_machine_cannot_reach_is_not_down() {
 }
 
 #[test]
-fn a_lost_majority_is_found_although_nodes_still_name_a_leader() {
-    let lost = headlines(&cluster(&["eu", "us-1"], &[]));
+fn detects_lost_majority_despite_stale_leader() {
+    let lost = headlines(&cluster_views(&["eu", "us-1"], &[]));
     let expected =
         "the cluster: no Raft majority: only 2 of 5 voters are connected; unreachable: eu-1, eu-2, us-1";
     assert_eq!(lost.last().unwrap(), expected);
 
-    let split = cluster(&[], &[("eu", "us"), ("eu", "ap"), ("ap", "us")]);
+    let split = cluster_views(&[], &[("eu", "us"), ("eu", "ap"), ("ap", "us")]);
     assert_eq!(causes(&split), [Cause::NetworkPartition, Cause::NoRaftMajority]);
 
-    let mut electing = cluster(&[], &[]);
+    let mut electing = cluster_views(&[], &[]);
     electing.iter_mut().for_each(|view| view.status.as_mut().unwrap().raft_leader = 0);
     assert_eq!(causes(&electing), [Cause::NoRaftLeader]);
 }
 
 #[test]
 fn nodes_with_the_same_problem_share_a_finding() {
-    let two = |edit: fn(&mut GetStatusResponse)| {
-        let mut views = cluster(&[], &[]);
+    let headlines_after = |edit: fn(&mut GetStatusResponse)| {
+        let mut views = cluster_views(&[], &[]);
         views[..2].iter_mut().for_each(|view| edit(view.status.as_mut().unwrap()));
         headlines(&views)
     };
-    assert_eq!(two(|it| it.clock_offset_ms = -120), ["ap-1, ap-2: the clock is off (120 ms, 120 ms)"]);
     assert_eq!(
-        two(|it| it.certificate_expires_at_ms = 9 * DAY_MS),
+        headlines_after(|it| it.clock_offset_ms = -120),
+        ["ap-1, ap-2: the clock is off (120 ms, 120 ms)"]
+    );
+    assert_eq!(
+        headlines_after(|it| it.certificate_expires_at_ms = 9 * DAY_MS),
         ["ap-1, ap-2: the certificate expires soon (in 9 days, in 9 days)"]
     );
     assert_eq!(
-        two(|it| (it.disk_bytes, it.disk_free_bytes) = (5 << 30, Some(4 << 30))),
+        headlines_after(|it| (it.disk_bytes, it.disk_free_bytes) = (5 << 30, Some(4 << 30))),
         ["ap-1, ap-2: disk space is low (4.0 GiB free, 4.0 GiB free)"]
     );
-    assert_eq!(two(|it| it.not_ready_reasons = vec!["starting".into()]), ["ap-1, ap-2: not ready: starting"]);
-    assert_eq!(two(|it| it.warnings = vec!["wrong key".into()]), ["ap-1, ap-2: wrong key"]);
-    assert!(two(|it| it.peers[0].lag_ms = 6_000)[0].starts_with("ap-1, ap-2: replication is lagging"));
+    assert_eq!(
+        headlines_after(|it| it.not_ready_reasons = vec!["starting".into()]),
+        ["ap-1, ap-2: not ready: starting"]
+    );
+    assert_eq!(headlines_after(|it| it.warnings = vec!["wrong key".into()]), ["ap-1, ap-2: wrong key"]);
     assert!(
-        two(|it| it.version = "1.0".into())[0]
+        headlines_after(|it| it.peers[0].lag_ms = 6_000)[0].starts_with("ap-1, ap-2: replication is lagging")
+    );
+    assert!(
+        headlines_after(|it| it.version = "1.0".into())[0]
             .starts_with("the cluster: mixed versions: 1.0 (ap-1, ap-2); 2.0")
     );
 }
 
 #[test]
-fn only_a_lasting_difference_is_divergence() {
-    let with = |first: &'static str| {
-        let mut views = cluster(&[], &[]);
+fn reports_divergence_only_if_it_persists() {
+    let views_with_digest = |first: &'static str| {
+        let mut views = cluster_views(&[], &[]);
         for (view, digest) in views.iter_mut().zip([first, "x", "x"]) {
             view.status.as_mut().unwrap().digests =
                 vec![PartitionDigest { partition: 7, digest: digest.into(), records: 1 }];
         }
         views
     };
-    assert_eq!(divergence(&with("a"), &with("x")), None);
-    assert_eq!(divergence(&with("a"), &with("b")), None);
-    let lasting = divergence(&with("a"), &with("a")).unwrap();
+    assert_eq!(find_lasting_divergence(&views_with_digest("a"), &views_with_digest("x")), None);
+    assert_eq!(find_lasting_divergence(&views_with_digest("a"), &views_with_digest("b")), None);
+    let lasting = find_lasting_divergence(&views_with_digest("a"), &views_with_digest("a")).unwrap();
     assert!(lasting.problem.ends_with("(partition 7: ap-1 ≠ ap-2, ap-3)"), "{lasting:?}");
 }

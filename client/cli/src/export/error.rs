@@ -7,16 +7,16 @@ use sojourn_toolkit::error::CliError;
 
 /// An error from reading or writing an export file or a key file. It never includes the file's contents.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum FileError {
+pub(crate) enum ExportFileError {
     /// An I/O operation failed.
     #[error("{0}")]
     Io(#[from] io::Error),
     /// The file does not start with the export format's magic bytes.
     #[error("not a Sojourn export file")]
-    Foreign,
+    NotAnExport,
     /// The file uses a format version that this release cannot read.
     #[error("unsupported export format version {found}; this release reads version {expected}")]
-    Version {
+    UnsupportedVersion {
         /// The format version of the file.
         found: u16,
         /// The format version that this release reads.
@@ -27,10 +27,10 @@ pub(crate) enum FileError {
     WrongKey,
     /// The file ends before its final chunk is complete.
     #[error("the file is truncated")]
-    Cut,
+    Truncated,
     /// The header was modified, or a chunk was modified, moved, removed or inserted.
     #[error("the file is corrupt or was modified")]
-    Damaged,
+    Corrupt,
     /// The header or a chunk exceeds its size limit.
     #[error("the file has a {actual}-byte chunk, which exceeds the limit of {limit} bytes")]
     TooLong {
@@ -45,9 +45,9 @@ pub(crate) enum FileError {
 }
 
 /// Converts an export file error to a `CliError`, prefixed with `description` and the file's path.
-pub(crate) fn of_file(what: &str, path: &Path, error: FileError) -> CliError {
+pub(crate) fn export_file_error(description: &str, path: &Path, error: ExportFileError) -> CliError {
     match error {
-        FileError::Io(error) => CliError::file(what, path, error),
-        error => CliError::Failed(format!("{what} {}: {error}", path.display())),
+        ExportFileError::Io(error) => CliError::file_io(description, path, error),
+        error => CliError::Failed(format!("{description} {}: {error}", path.display())),
     }
 }

@@ -10,12 +10,12 @@ use std::io::{Read, Write};
 use prost::Message;
 use sojourn_client::export_types::{ExportChunk, FileHeader};
 
-use super::error::FileError;
-use super::key::{ExportKey, random};
-use super::seal::{Seal, TAG_BYTES, key_check};
+use super::cipher::{ChunkCipher, TAG_BYTES, key_check_value};
+use super::error::ExportFileError;
+use super::key::{ExportKey, random_32_bytes};
 
 const MAGIC: &[u8; 14] = b"SOJOURN-EXPORT";
-const VERSION: u16 = 1;
+const FORMAT_VERSION: u16 = 1;
 
 /// The maximum size of the encoded header, in bytes.
 const HEADER_BYTES_MAX: usize = 4 * 1024;
@@ -27,129 +27,134 @@ const CHUNK_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Writes an export file, one chunk at a time.
 pub(crate) struct ExportWriter<W> {
     out: W,
-    seal: Seal,
+    cipher: ChunkCipher,
 }
 
 impl<W: Write> ExportWriter<W> {
     /// Starts an export file by writing its header. Fills in the `salt` and `key_check` fields of `header`.
-    pub(crate) fn begin(mut out: W, key: &ExportKey, mut header: FileHeader) -> Result<Self, FileError> {
-        let salt = random();
+    pub(crate) fn new(mut out: W, key: &ExportKey, mut header: FileHeader) -> Result<Self, ExportFileError> {
+        let salt = random_32_bytes();
         header.salt = bytes::Bytes::copy_from_slice(&salt);
-        header.key_check = bytes::Bytes::copy_from_slice(&key_check(key, &salt));
+        header.key_check = bytes::Bytes::copy_from_slice(&key_check_value(key, &salt));
         let encoded = header.encode_to_vec();
         let mut head = MAGIC.to_vec();
-        head.extend(VERSION.to_be_bytes());
-        head.extend(length(encoded.len(), HEADER_BYTES_MAX)?);
+        head.extend(FORMAT_VERSION.to_be_bytes());
+        head.extend(encode_length_prefix(encoded.len(), HEADER_BYTES_MAX)?);
         head.extend(encoded);
         out.write_all(&head)?;
-        Ok(Self { out, seal: Seal::new(key, &salt, &head)? })
+        Ok(Self { out, cipher: ChunkCipher::new(key, &salt, &head)? })
     }
 
     /// Encrypts a chunk and appends it to the file.
-    pub(crate) fn write(&mut self, chunk: &ExportChunk) -> Result<(), FileError> {
-        self.put(chunk.encode_to_vec(), false)
+    pub(crate) fn write(&mut self, chunk: &ExportChunk) -> Result<(), ExportFileError> {
+        self.write_encrypted(chunk.encode_to_vec(), false)
     }
 
     /// Writes the empty final chunk that marks the file as complete, and returns the flushed writer.
-    pub(crate) fn finish(mut self) -> Result<W, FileError> {
-        self.put(Vec::new(), true)?;
+    pub(crate) fn finish(mut self) -> Result<W, ExportFileError> {
+        self.write_encrypted(Vec::new(), true)?;
         self.out.flush()?;
         Ok(self.out)
     }
 
-    fn put(&mut self, chunk: Vec<u8>, is_last: bool) -> Result<(), FileError> {
-        let sealed = self.seal.seal(chunk, is_last)?;
-        self.out.write_all(&length(sealed.len(), CHUNK_BYTES_MAX)?)?;
-        Ok(self.out.write_all(&sealed)?)
+    fn write_encrypted(&mut self, chunk: Vec<u8>, is_last: bool) -> Result<(), ExportFileError> {
+        let ciphertext = self.cipher.encrypt(chunk, is_last)?;
+        self.out.write_all(&encode_length_prefix(ciphertext.len(), CHUNK_BYTES_MAX)?)?;
+        Ok(self.out.write_all(&ciphertext)?)
     }
 }
 
 /// Reads and authenticates an export file, one chunk at a time.
 pub(crate) struct ExportReader<R> {
-    from: R,
-    seal: Seal,
+    input: R,
+    cipher: ChunkCipher,
     pub(crate) header: FileHeader,
     /// The length of the next encrypted chunk in bytes, or `None` at the end of the input.
-    next: Option<usize>,
+    next_chunk_len: Option<usize>,
 }
 
 impl<R: Read> ExportReader<R> {
     /// Reads the header of an export file, and checks its format version and that `key` is the right key.
-    pub(crate) fn begin(mut from: R, key: &ExportKey) -> Result<Self, FileError> {
+    pub(crate) fn new(mut input: R, key: &ExportKey) -> Result<Self, ExportFileError> {
         let mut head = vec![0; MAGIC.len() + 2];
-        from.read_exact(&mut head).map_err(|error| foreign_if_short(error.into()))?;
+        input.read_exact(&mut head).map_err(|error| map_eof_to_not_an_export(error.into()))?;
         let (magic, version) = head.split_at(MAGIC.len());
         if magic != MAGIC {
-            return Err(FileError::Foreign);
+            return Err(ExportFileError::NotAnExport);
         }
-        let found = version.iter().fold(0, |number, byte| number << 8 | u16::from(*byte));
-        if found != VERSION {
-            return Err(FileError::Version { found, expected: VERSION });
+        let file_version = version.iter().fold(0, |number, byte| number << 8 | u16::from(*byte));
+        if file_version != FORMAT_VERSION {
+            return Err(ExportFileError::UnsupportedVersion {
+                found: file_version,
+                expected: FORMAT_VERSION,
+            });
         }
-        let bytes = next_length(&mut from, HEADER_BYTES_MAX)?.ok_or(FileError::Cut)?;
-        let encoded = take(&mut from, bytes)?;
+        let bytes = read_length_prefix(&mut input, HEADER_BYTES_MAX)?.ok_or(ExportFileError::Truncated)?;
+        let encoded = read_bytes(&mut input, bytes)?;
         // Rebuild the exact bytes that the writer hashed, because every chunk authenticates them.
-        head.extend(length(bytes, HEADER_BYTES_MAX)?);
+        head.extend(encode_length_prefix(bytes, HEADER_BYTES_MAX)?);
         head.extend(&encoded);
-        let header = FileHeader::decode(&encoded[..]).map_err(|_| FileError::Damaged)?;
-        if header.key_check[..] != key_check(key, &header.salt) {
-            return Err(FileError::WrongKey);
+        let header = FileHeader::decode(&encoded[..]).map_err(|_| ExportFileError::Corrupt)?;
+        if header.key_check[..] != key_check_value(key, &header.salt) {
+            return Err(ExportFileError::WrongKey);
         }
-        let seal = Seal::new(key, &header.salt, &head)?;
-        let next = next_length(&mut from, CHUNK_BYTES_MAX)?;
-        Ok(Self { from, seal, header, next })
+        let cipher = ChunkCipher::new(key, &header.salt, &head)?;
+        let next_chunk_len = read_length_prefix(&mut input, CHUNK_BYTES_MAX)?;
+        Ok(Self { input, cipher, header, next_chunk_len })
     }
 
     /// Reads and decrypts the next chunk. Returns `None` once the final chunk has confirmed that the file is
     /// complete.
-    pub(crate) fn next(&mut self) -> Result<Option<ExportChunk>, FileError> {
-        let bytes = self.next.ok_or(FileError::Cut)?;
+    pub(crate) fn next_chunk(&mut self) -> Result<Option<ExportChunk>, ExportFileError> {
+        let bytes = self.next_chunk_len.ok_or(ExportFileError::Truncated)?;
         if bytes < TAG_BYTES {
-            return Err(FileError::Damaged);
+            return Err(ExportFileError::Corrupt);
         }
-        let sealed = take(&mut self.from, bytes)?;
+        let ciphertext = read_bytes(&mut self.input, bytes)?;
         // Read ahead, because the nonce depends on whether this chunk is the last one.
-        self.next = next_length(&mut self.from, CHUNK_BYTES_MAX)?;
-        let is_last = self.next.is_none();
-        let chunk = self.seal.open(sealed, is_last)?;
+        self.next_chunk_len = read_length_prefix(&mut self.input, CHUNK_BYTES_MAX)?;
+        let is_last = self.next_chunk_len.is_none();
+        let chunk = self.cipher.decrypt(ciphertext, is_last)?;
         if is_last {
-            return if chunk.is_empty() { Ok(None) } else { Err(FileError::Damaged) };
+            return if chunk.is_empty() { Ok(None) } else { Err(ExportFileError::Corrupt) };
         }
-        ExportChunk::decode(&chunk[..]).map(Some).map_err(|_| FileError::Damaged)
+        ExportChunk::decode(&chunk[..]).map(Some).map_err(|_| ExportFileError::Corrupt)
     }
 }
 
-fn length(bytes: usize, limit: usize) -> Result<[u8; 4], FileError> {
+fn encode_length_prefix(bytes: usize, limit: usize) -> Result<[u8; 4], ExportFileError> {
     let length = u32::try_from(bytes).ok().filter(|_| bytes <= limit);
-    length.map(u32::to_be_bytes).ok_or(FileError::TooLong { limit, actual: bytes })
+    length.map(u32::to_be_bytes).ok_or(ExportFileError::TooLong { limit, actual: bytes })
 }
 
 /// Reads a 4-byte length prefix and checks it against `limit`. Returns `None` at the end of the file.
-fn next_length(from: &mut impl Read, limit: usize) -> Result<Option<usize>, FileError> {
+fn read_length_prefix(input: &mut impl Read, limit: usize) -> Result<Option<usize>, ExportFileError> {
     let mut bytes = Vec::with_capacity(4);
-    from.by_ref().take(4).read_to_end(&mut bytes)?;
+    input.by_ref().take(4).read_to_end(&mut bytes)?;
     match <[u8; 4]>::try_from(bytes) {
         Ok(length) => {
             let actual = u32::from_be_bytes(length) as usize;
-            if actual > limit { Err(FileError::TooLong { limit, actual }) } else { Ok(Some(actual)) }
+            if actual > limit { Err(ExportFileError::TooLong { limit, actual }) } else { Ok(Some(actual)) }
         }
-        Err(none) if none.is_empty() => Ok(None),
-        Err(_) => Err(FileError::Cut),
+        Err(partial) if partial.is_empty() => Ok(None),
+        Err(_) => Err(ExportFileError::Truncated),
     }
 }
 
-fn take(from: &mut impl Read, bytes: usize) -> Result<Vec<u8>, FileError> {
+fn read_bytes(input: &mut impl Read, bytes: usize) -> Result<Vec<u8>, ExportFileError> {
     let mut read = vec![0; bytes];
-    from.read_exact(&mut read).map_err(|error| match error.kind() {
-        std::io::ErrorKind::UnexpectedEof => FileError::Cut,
+    input.read_exact(&mut read).map_err(|error| match error.kind() {
+        std::io::ErrorKind::UnexpectedEof => ExportFileError::Truncated,
         _ => error.into(),
     })?;
     Ok(read)
 }
 
-fn foreign_if_short(error: FileError) -> FileError {
+fn map_eof_to_not_an_export(error: ExportFileError) -> ExportFileError {
     match error {
-        FileError::Io(error) if error.kind() == std::io::ErrorKind::UnexpectedEof => FileError::Foreign,
+        ExportFileError::Io(error) if error.kind() == std::io::ErrorKind::UnexpectedEof => {
+            ExportFileError::NotAnExport
+        }
         error => error,
     }
 }

@@ -11,31 +11,31 @@ use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::output::{Output, Table};
 use sojourn_toolkit::progress::Progress;
 
-use super::error::of_file;
+use super::error::export_file_error;
 use super::file::ExportReader;
 use super::key::ExportKey;
-use super::write::Counts;
+use super::write::RecordCounts;
 
 /// The warning that every import prints about logouts that happened after the export.
-pub(crate) const LATER_LOGOUTS: &str = "sessions that were logged out after that time become valid again, unless this cluster still has a \
+pub(crate) const LATER_LOGOUTS_WARNING: &str = "sessions that were logged out after that time become valid again, unless this cluster still has a \
      record of the logout";
 
 /// The key prefix of records in the global partition, which stores principals and policies.
-const GLOBAL_PREFIX: [u8; 2] = [0xff; 2];
+const GLOBAL_KEY_PREFIX: [u8; 2] = [0xff; 2];
 
 /// An export file that has been read and authenticated in full. Verifying files before the import ensures
 /// that a corrupt file changes nothing.
-pub(crate) struct CheckedFile {
+pub(crate) struct VerifiedExportFile {
     path: PathBuf,
     pub(crate) header: FileHeader,
-    pub(crate) counts: Counts,
+    pub(crate) counts: RecordCounts,
 }
 
-impl CheckedFile {
-    pub(crate) fn check(path: &Path, key: &ExportKey) -> Result<Self, CliError> {
-        let mut reader = open(path, key)?;
-        let mut counts = Counts::default();
-        while let Some(chunk) = next(path, &mut reader)? {
+impl VerifiedExportFile {
+    pub(crate) fn verify(path: &Path, key: &ExportKey) -> Result<Self, CliError> {
+        let mut reader = open_export_file(path, key)?;
+        let mut counts = RecordCounts::default();
+        while let Some(chunk) = read_next_chunk(path, &mut reader)? {
             counts.add(&chunk);
         }
         Ok(Self { path: path.to_owned(), header: reader.header, counts })
@@ -46,75 +46,78 @@ impl CheckedFile {
 /// (tombstones, principals and policies), and the second imports the sessions.
 pub(crate) async fn import_files(
     client: &Client,
-    files: &[CheckedFile],
+    files: &[VerifiedExportFile],
     key: &ExportKey,
     output: &Output,
 ) -> Result<ImportResponse, CliError> {
-    let can_end = |record: &ExportedRecord| record.is_tombstone || record.key.starts_with(&GLOBAL_PREFIX);
+    let can_invalidate_session =
+        |record: &ExportedRecord| record.is_tombstone || record.key.starts_with(&GLOBAL_KEY_PREFIX);
     let total: u64 = files.iter().map(|file| file.counts.records + file.counts.tombstones).sum();
     let progress = Progress::new(output);
-    let (mut sum, mut done) = (ImportResponse::default(), 0);
+    let mut totals = ImportResponse::default();
+    let mut imported_count = 0;
     for is_first_pass in [true, false] {
-        for CheckedFile { path, header, .. } in files {
-            let mut reader = open(path, key)?;
-            while let Some(mut chunk) = next(path, &mut reader)? {
-                chunk.records.retain(|record| can_end(record) == is_first_pass);
-                done += chunk.records.len();
+        for VerifiedExportFile { path, header, .. } in files {
+            let mut reader = open_export_file(path, key)?;
+            while let Some(mut chunk) = read_next_chunk(path, &mut reader)? {
+                chunk.records.retain(|record| can_invalidate_session(record) == is_first_pass);
+                imported_count += chunk.records.len();
                 // The nodes need to know which cluster the records came from, so copy its identity from the
                 // header.
                 (chunk.lineage, chunk.fingerprint) = (header.lineage.clone(), header.fingerprint.clone());
-                sum.add(&client.import(&header.namespace, chunk).await?);
-                progress.step(format!("{done} of {total} records"));
+                totals.add(&client.import(&header.namespace, chunk).await?);
+                progress.set_step(format!("{imported_count} of {total} records"));
             }
         }
     }
-    Ok(sum)
+    Ok(totals)
 }
 
 /// Prints how many records had each import outcome, and returns `json` with those counts added.
-pub(crate) fn show_counts(
+pub(crate) fn report_import_counts(
     mut json: serde_json::Value,
-    taken: &ImportResponse,
+    response: &ImportResponse,
     output: &Output,
 ) -> serde_json::Value {
     let counts = [
-        ("merged", taken.merged, "added or updated"),
-        ("unchanged", taken.unchanged, "already present"),
-        ("ended", taken.ended, "not restored: logged out or deleted"),
-        ("expired", taken.expired, "not restored: expired"),
+        ("merged", response.merged, "added or updated"),
+        ("unchanged", response.unchanged, "already present"),
+        ("ended", response.ended, "not restored: logged out or deleted"),
+        ("expired", response.expired, "not restored: expired"),
         (
             "conflicting",
-            taken.conflicting,
+            response.conflicting,
             "not restored: this cluster has a different record with the same key",
         ),
-        ("refused", taken.refused, "not restored: malformed, or over the nodes' limits"),
-        ("tombstones", taken.tombstones, "deletion markers that prevent session resurrection"),
+        ("refused", response.refused, "not restored: malformed, or over the nodes' limits"),
+        ("tombstones", response.tombstones, "deletion markers that prevent session resurrection"),
     ];
     let mut table = Table::new(["RECORDS", "COUNT", ""]);
     for (name, count, meaning) in counts {
-        table.row([name.to_owned(), count.to_string(), meaning.to_owned()]);
+        table.add_row([name.to_owned(), count.to_string(), meaning.to_owned()]);
         json[name] = count.into();
     }
-    output.table(&table);
-    json["ended_with_namespace"] = taken.ended_with_namespace.into();
-    if taken.ended_with_namespace > 0 {
-        output.note(format!(
+    output.print_table(&table);
+    json["ended_with_namespace"] = response.ended_with_namespace.into();
+    if response.ended_with_namespace > 0 {
+        output.print_note(format!(
             "{} sessions were not restored because their namespace was later cleared by FLUSHALL or `sojourn \
              namespace logout`, which is permanent in this cluster. To recover them, restore a backup \
              from before that time into a new cluster with the same cluster key",
-            taken.ended_with_namespace
+            response.ended_with_namespace
         ));
     }
     json
 }
 
-type Reader = ExportReader<BufReader<File>>;
+type ExportFileReader = ExportReader<BufReader<File>>;
 
-fn open(path: &Path, key: &ExportKey) -> Result<Reader, CliError> {
-    let file = File::open(path).map_err(|error| CliError::file("cannot read", path, error))?;
-    ExportReader::begin(BufReader::new(file), key).map_err(|error| of_file("cannot import", path, error))
+fn open_export_file(path: &Path, key: &ExportKey) -> Result<ExportFileReader, CliError> {
+    let file = File::open(path).map_err(|error| CliError::file_io("cannot read", path, error))?;
+    ExportReader::new(BufReader::new(file), key)
+        .map_err(|error| export_file_error("cannot import", path, error))
 }
 
-fn next(path: &Path, file: &mut Reader) -> Result<Option<ExportChunk>, CliError> {
-    file.next().map_err(|error| of_file("cannot import", path, error))
+fn read_next_chunk(path: &Path, file: &mut ExportFileReader) -> Result<Option<ExportChunk>, CliError> {
+    file.next_chunk().map_err(|error| export_file_error("cannot import", path, error))
 }

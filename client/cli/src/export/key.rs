@@ -9,7 +9,7 @@ use rand::Rng;
 use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::host;
 
-use super::error::{FileError, of_file};
+use super::error::{ExportFileError, export_file_error};
 
 /// The 32-byte secret key that encrypts exports and backups.
 pub(crate) struct ExportKey(pub(super) [u8; 32]);
@@ -17,8 +17,8 @@ pub(crate) struct ExportKey(pub(super) [u8; 32]);
 impl ExportKey {
     /// Generates a random key and writes it to a new file that only its owner can read. Fails if the file
     /// exists.
-    pub(crate) fn create(path: &Path) -> Result<(), FileError> {
-        let bytes = random();
+    pub(crate) fn generate_file(path: &Path) -> Result<(), ExportFileError> {
+        let bytes = random_32_bytes();
         let text: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
         let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
         file.write_all(format!("{text}\n").as_bytes())?;
@@ -31,29 +31,29 @@ impl ExportKey {
     }
 
     /// Reads a key from a file that contains 64 hexadecimal digits.
-    pub(crate) fn read(path: &Path) -> Result<Self, FileError> {
+    pub(crate) fn read(path: &Path) -> Result<Self, ExportFileError> {
         let text = sojourn_files::text::read(path)?;
         let digits = text.trim().as_bytes();
         let mut bytes = [0; 32];
         if digits.len() != 2 * bytes.len() {
-            return Err(FileError::MalformedKey);
+            return Err(ExportFileError::MalformedKey);
         }
         for (byte, pair) in bytes.iter_mut().zip(digits.chunks_exact(2)) {
             // Check the digits first, because `from_str_radix` also accepts a leading `+`.
             let digits =
                 std::str::from_utf8(pair).ok().filter(|pair| pair.bytes().all(|it| it.is_ascii_hexdigit()));
             let read = digits.and_then(|pair| u8::from_str_radix(pair, 16).ok());
-            *byte = read.ok_or(FileError::MalformedKey)?;
+            *byte = read.ok_or(ExportFileError::MalformedKey)?;
         }
         Ok(Self(bytes))
     }
 }
 
 /// Reads the key file given on the command line, and converts any failure to a `CliError`.
-pub(crate) fn read_key(path: &Path) -> Result<ExportKey, CliError> {
-    ExportKey::read(path).map_err(|error| of_file("cannot use the key file", path, error))
+pub(crate) fn read_export_key(path: &Path) -> Result<ExportKey, CliError> {
+    ExportKey::read(path).map_err(|error| export_file_error("cannot use the key file", path, error))
 }
 
-pub(super) fn random() -> [u8; 32] {
-    host::random().random()
+pub(super) fn random_32_bytes() -> [u8; 32] {
+    host::new_rng().random()
 }

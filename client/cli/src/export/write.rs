@@ -11,22 +11,22 @@ use sojourn_toolkit::host;
 use sojourn_toolkit::output::Output;
 use sojourn_toolkit::progress::Progress;
 
-use super::error::{FileError, of_file};
+use super::error::{ExportFileError, export_file_error};
 use super::file::ExportWriter;
 use super::key::ExportKey;
 
 /// The result of exporting one namespace: the output file and its record counts.
 #[derive(Serialize)]
-pub(crate) struct Exported {
+pub(crate) struct ExportSummary {
     pub(crate) namespace: String,
     pub(crate) file: PathBuf,
     #[serde(flatten)]
-    pub(crate) counts: Counts,
+    pub(crate) counts: RecordCounts,
 }
 
 /// The number of records of each kind in an export.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Serialize)]
-pub(crate) struct Counts {
+pub(crate) struct RecordCounts {
     /// The number of live sessions, principals and policies.
     pub(crate) records: u64,
     pub(crate) tombstones: u64,
@@ -34,7 +34,7 @@ pub(crate) struct Counts {
     pub(crate) incomplete: u64,
 }
 
-impl Counts {
+impl RecordCounts {
     pub(super) fn add(&mut self, chunk: &ExportChunk) {
         let tombstones = chunk.records.iter().filter(|record| record.is_tombstone).count();
         self.records += (chunk.records.len() - tombstones) as u64;
@@ -44,19 +44,19 @@ impl Counts {
 }
 
 /// Exports a namespace to the new file `out`. If the namespace is empty, creates no file and returns `None`.
-pub(crate) async fn export_one(
+pub(crate) async fn export_namespace(
     client: &Client,
     namespace: &str,
     out: &Path,
     key: &ExportKey,
     output: &Output,
-) -> Result<Option<Exported>, CliError> {
+) -> Result<Option<ExportSummary>, CliError> {
     let mut export = client.export(namespace).with_tombstones();
-    let broken = |error| of_file("cannot write", out, error);
+    let write_error = |error| export_file_error("cannot write", out, error);
     // Write to a temporary file in the same directory, and rename it only when it is complete.
     let dir = out.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    let part = tempfile::NamedTempFile::new_in(dir)
-        .map_err(|error| CliError::file("cannot write to", dir, error))?;
+    let temp_file = tempfile::NamedTempFile::new_in(dir)
+        .map_err(|error| CliError::file_io("cannot write to", dir, error))?;
     // Fetch the first chunk before writing the header, which needs the chunk's lineage and fingerprint.
     let first = export.next().await?.unwrap_or_default();
     let header = FileHeader {
@@ -66,49 +66,53 @@ pub(crate) async fn export_one(
         fingerprint: first.fingerprint.clone(),
         ..FileHeader::default()
     };
-    let mut file = ExportWriter::begin(BufWriter::new(part), key, header).map_err(broken)?;
-    let counts = write_all(&mut export, first, &mut file, output).await.map_err(|error| match error {
+    let mut file = ExportWriter::new(BufWriter::new(temp_file), key, header).map_err(write_error)?;
+    let counts = write_chunks(&mut export, first, &mut file, output).await.map_err(|error| match error {
         WriteError::Cluster(error) => error.into(),
-        WriteError::File(error) => broken(error),
+        WriteError::File(error) => write_error(error),
     })?;
-    if counts == Counts::default() {
+    if counts == RecordCounts::default() {
         return Ok(None);
     }
-    let part =
-        file.finish().map_err(broken)?.into_inner().map_err(|error| broken(error.into_error().into()))?;
-    part.as_file().sync_all().map_err(|error| broken(error.into()))?;
-    part.persist_noclobber(out).map_err(|error| broken(error.error.into()))?;
+    let temp_file = file
+        .finish()
+        .map_err(write_error)?
+        .into_inner()
+        .map_err(|error| write_error(error.into_error().into()))?;
+    temp_file.as_file().sync_all().map_err(|error| write_error(error.into()))?;
+    temp_file.persist_noclobber(out).map_err(|error| write_error(error.error.into()))?;
     let incomplete = counts.incomplete;
     if incomplete > 0 {
-        output.note(format!(
+        output.print_note(format!(
             "{incomplete} sessions were skipped because the responding nodes have only part of their data; \
              try again"
         ));
     }
-    Ok(Some(Exported { namespace: namespace.to_owned(), file: out.to_owned(), counts }))
+    Ok(Some(ExportSummary { namespace: namespace.to_owned(), file: out.to_owned(), counts }))
 }
 
 enum WriteError {
     Cluster(sojourn_client::Error),
-    File(FileError),
+    File(ExportFileError),
 }
 
-async fn write_all<W: std::io::Write>(
+async fn write_chunks<W: std::io::Write>(
     export: &mut Export,
     first: ExportChunk,
     file: &mut ExportWriter<W>,
     output: &Output,
-) -> Result<Counts, WriteError> {
+) -> Result<RecordCounts, WriteError> {
     let progress = Progress::new(output);
-    let mut counts = Counts::default();
+    let mut counts = RecordCounts::default();
     let mut next = Some(first);
     while let Some(chunk) = next {
         counts.add(&chunk);
         if !chunk.records.is_empty() {
             file.write(&chunk).map_err(WriteError::File)?;
         }
-        let (done, all) = export.progress();
-        progress.step(format!("partition {done} of {all}, {} records", counts.records + counts.tombstones));
+        let (done, total) = export.progress();
+        progress
+            .set_step(format!("partition {done} of {total}, {} records", counts.records + counts.tombstones));
         next = export.next().await.map_err(WriteError::Cluster)?;
     }
     Ok(counts)

@@ -12,11 +12,11 @@ use sojourn_node::security::identity::valid_name;
 use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::output::Output;
 
-use self::files::Folder;
+use self::files::PreparedClusterDir;
 use super::args::PrepareArgs;
 
 /// The port that a node listens on if its address does not include one.
-const PORT: u16 = 7001;
+const PORT_DEFAULT: u16 = 7001;
 
 /// The maximum number of seeds in a generated configuration. The bootstrap node waits until more than half of
 /// its other seeds respond.
@@ -24,31 +24,31 @@ const SEEDS_MAX: usize = 5;
 
 /// The ID and nodes of a prepared cluster, as stored in `cluster.toml`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-struct Cluster {
+struct ClusterSpec {
     cluster_id: String,
-    nodes: Vec<Node>,
+    nodes: Vec<NodeSpec>,
 }
 
 /// The name, region and address of one node in a prepared cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Node {
+struct NodeSpec {
     name: String,
     region: String,
     /// The `host:port` at which peers and clients reach the node.
     address: String,
 }
 
-impl Node {
+impl NodeSpec {
     fn parse(text: &str) -> Result<Self, String> {
-        let wrong =
+        let invalid_node =
             || format!("invalid node {text:?}: expected REGION/NAME=HOST, for example eu/eu-1=eu-1.example");
-        let (identity, host) = text.split_once('=').ok_or_else(wrong)?;
-        let (region, name) = identity.split_once('/').ok_or_else(wrong)?;
+        let (identity, host) = text.split_once('=').ok_or_else(invalid_node)?;
+        let (region, name) = identity.split_once('/').ok_or_else(invalid_node)?;
         if !valid_name(region) || !valid_name(name) {
             return Err(format!("invalid name in {identity:?}: use 1 to 64 characters from [a-z0-9_.-]"));
         }
-        let is_whole = split_address(host).is_some();
-        let address = if is_whole { host.to_owned() } else { format!("{host}:{PORT}") };
+        let has_port = split_address(host).is_some();
+        let address = if has_port { host.to_owned() } else { format!("{host}:{PORT_DEFAULT}") };
         check_address(&address).map_err(|allowed| format!("invalid host {host:?}; allowed: {allowed}"))?;
         Ok(Self { name: name.to_owned(), region: region.to_owned(), address })
     }
@@ -58,19 +58,26 @@ impl Node {
     }
 }
 
-impl Cluster {
+impl ClusterSpec {
     /// Returns up to `SEEDS_MAX` seed addresses, starting with the first node of each region. A joining node
     /// needs to reach only one of them.
     fn seeds(&self) -> Vec<&str> {
-        let is_first = |at: usize| self.nodes[..at].iter().all(|node| node.region != self.nodes[at].region);
-        let (first, others): (Vec<usize>, Vec<usize>) = (0..self.nodes.len()).partition(|at| is_first(*at));
-        first.into_iter().chain(others).take(SEEDS_MAX).map(|at| self.nodes[at].address.as_str()).collect()
+        let is_first =
+            |index: usize| self.nodes[..index].iter().all(|node| node.region != self.nodes[index].region);
+        let (first, others): (Vec<usize>, Vec<usize>) =
+            (0..self.nodes.len()).partition(|index| is_first(*index));
+        first
+            .into_iter()
+            .chain(others)
+            .take(SEEDS_MAX)
+            .map(|index| self.nodes[index].address.as_str())
+            .collect()
     }
 
-    fn add(&mut self, nodes: &[Node]) -> Result<(), String> {
+    fn add_nodes(&mut self, nodes: &[NodeSpec]) -> Result<(), String> {
         for node in nodes {
-            if let Some(known) = self.nodes.iter().find(|known| known.name == node.name) {
-                return Err(format!("node {} already exists, at {}", known.name, known.address));
+            if let Some(existing) = self.nodes.iter().find(|existing| existing.name == node.name) {
+                return Err(format!("node {} already exists, at {}", existing.name, existing.address));
             }
             self.nodes.push(node.clone());
         }
@@ -83,58 +90,62 @@ pub(crate) fn run(args: &PrepareArgs, output: &Output) -> Result<(), CliError> {
     check_address(&args.operations_listen).map_err(|allowed| {
         CliError::Usage(format!("invalid --operations-listen address; allowed: {allowed}"))
     })?;
-    let added: Vec<Node> =
-        args.nodes.iter().map(|text| Node::parse(text)).collect::<Result<_, _>>().map_err(CliError::Usage)?;
-    let folder = Folder::new(&args.dir);
-    let before = folder.cluster()?;
-    if added.is_empty() && !(args.renew && before.is_some()) {
-        let why = if before.is_some() {
+    let added: Vec<NodeSpec> = args
+        .nodes
+        .iter()
+        .map(|text| NodeSpec::parse(text))
+        .collect::<Result<_, _>>()
+        .map_err(CliError::Usage)?;
+    let cluster_dir = PreparedClusterDir::new(&args.dir);
+    let existing = cluster_dir.read_cluster_spec()?;
+    if added.is_empty() && !(args.renew && existing.is_some()) {
+        let message = if existing.is_some() {
             "specify a node to add, or use --renew"
         } else {
             "specify the cluster's nodes, each as REGION/NAME=HOST"
         };
-        return Err(CliError::Usage(why.to_owned()));
+        return Err(CliError::Usage(message.to_owned()));
     }
-    let is_new = before.is_none();
-    let mut cluster = match before {
+    let is_new = existing.is_none();
+    let mut cluster = match existing {
         Some(cluster) => cluster,
-        None => Cluster { cluster_id: cluster_id(args)?, nodes: Vec::new() },
+        None => ClusterSpec { cluster_id: cluster_id_from_dir(args)?, nodes: Vec::new() },
     };
-    cluster.add(&added).map_err(CliError::Usage)?;
-    folder.write(&cluster, &added, args)?;
+    cluster.add_nodes(&added).map_err(CliError::Usage)?;
+    cluster_dir.write(&cluster, &added, args)?;
 
     let dir = args.dir.display();
     let written = if args.renew { &cluster.nodes } else { &added };
     for node in written {
-        output.line(format!("Copy {dir}/nodes/{} to /etc/sojourn on {}", node.name, node.host()));
+        output.print_line(format!("Copy {dir}/nodes/{} to /etc/sojourn on {}", node.name, node.host()));
     }
-    output.line(format!("Give your applications the client certificate in {dir}/clients/application"));
+    output.print_line(format!("Give your applications the client certificate in {dir}/clients/application"));
     if is_new {
-        output.line("");
-        output.line("Then start sojournd on each machine, in any order, and run:");
-        output.line(format!(
+        output.print_line("");
+        output.print_line("Then start sojournd on each machine, in any order, and run:");
+        output.print_line(format!(
             "  sojourn context add {id} --ca {dir}/clients/operator/ca.pem --cert {dir}/clients/operator/client.pem \
              --key {dir}/clients/operator/client.key --endpoints {endpoints}",
             id = cluster.cluster_id,
             endpoints = cluster.seeds().join(","),
         ));
-        output.line("  sojourn status");
+        output.print_line("  sojourn status");
     }
-    output.json(&json!({ "cluster_id": cluster.cluster_id, "nodes": written }));
+    output.print_json(&json!({ "cluster_id": cluster.cluster_id, "nodes": written }));
     Ok(())
 }
 
 /// Derives the cluster ID from the name of the output directory, creating the directory if necessary.
-fn cluster_id(args: &PrepareArgs) -> Result<String, CliError> {
+fn cluster_id_from_dir(args: &PrepareArgs) -> Result<String, CliError> {
     fs::create_dir_all(&args.dir)
-        .map_err(|error| CliError::file("cannot create directory", &args.dir, error))?;
+        .map_err(|error| CliError::file_io("cannot create directory", &args.dir, error))?;
     // Resolve the path, so that an argument such as `.` yields the directory's real name.
-    let dir = args.dir.canonicalize().map_err(|error| CliError::file("cannot open", &args.dir, error))?;
+    let dir = args.dir.canonicalize().map_err(|error| CliError::file_io("cannot open", &args.dir, error))?;
     let name = dir.file_name().and_then(|name| name.to_str()).filter(|name| valid_name(name));
     name.map(str::to_owned).ok_or_else(|| {
-        let why =
+        let message =
             "the directory name becomes the cluster ID, so it must be 1 to 64 characters from [a-z0-9_.-]";
-        CliError::Usage(why.to_owned())
+        CliError::Usage(message.to_owned())
     })
 }
 
@@ -142,12 +153,12 @@ fn cluster_id(args: &PrepareArgs) -> Result<String, CliError> {
 mod tests {
     use super::*;
 
-    fn node(text: &str) -> Node {
-        Node::parse(text).unwrap()
+    fn node(text: &str) -> NodeSpec {
+        NodeSpec::parse(text).unwrap()
     }
 
     #[test]
-    fn nodes_are_read_as_people_write_them() {
+    fn parses_node_specs_and_rejects_invalid_ones() {
         assert_eq!(node("eu/eu-1=eu-1.example").address, "eu-1.example:7001");
         assert_eq!(node("eu/eu-1=10.0.0.1:9000").address, "10.0.0.1:9000");
         assert_eq!(
@@ -157,16 +168,16 @@ mod tests {
         for wrong in
             ["eu-1", "eu/eu-1", "eu-1=host", "EU/eu-1=host", "eu/eu-1=", "eu/eu-1=::1", "eu/eu-1=a b"]
         {
-            Node::parse(wrong).unwrap_err();
+            NodeSpec::parse(wrong).unwrap_err();
         }
     }
 
     #[test]
-    fn every_region_has_a_seed_and_no_name_comes_twice() {
-        let mut cluster = Cluster { cluster_id: "prod".into(), nodes: Vec::new() };
+    fn seeds_cover_every_region_and_duplicate_names_are_rejected() {
+        let mut cluster = ClusterSpec { cluster_id: "prod".into(), nodes: Vec::new() };
         let nodes = ["eu/a=a", "eu/b=b", "us/c=c", "ap/d=d", "ap/e=e", "ap/f=f"].map(node);
-        cluster.add(&nodes).unwrap();
+        cluster.add_nodes(&nodes).unwrap();
         assert_eq!(cluster.seeds(), ["a:7001", "c:7001", "d:7001", "b:7001", "e:7001"]);
-        cluster.add(&nodes[..1]).unwrap_err();
+        cluster.add_nodes(&nodes[..1]).unwrap_err();
     }
 }

@@ -16,21 +16,22 @@ use crate::harness::{Cluster, eventually};
 mod sender;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_token_of_one_region_is_good_in_another_until_its_session_ends() {
-    let cluster = Cluster::up("eu,us", 1);
-    let (eu, us) = (cluster.client("eu").await, cluster.client("us").await);
+async fn token_is_valid_in_other_regions_until_logout() {
+    let cluster = Cluster::start("eu,us", 1);
+    let eu = cluster.client("eu").await;
+    let us = cluster.client("us").await;
     let auth = || Changes::new().auth(Auth::new("ada").level(2));
     let verifier = us.token_verifier("shop", "orders").await.unwrap();
-    let nobody = eu.create("shop").await.unwrap();
-    let refused = eu.access_token("shop", &nobody.id, "orders").await;
-    assert!(matches!(refused, Err(Error::LoginNeeded(_))), "{refused:?}");
+    let anonymous = eu.create("shop").await.unwrap();
+    let rejected = eu.access_token("shop", &anonymous.id, "orders").await;
+    assert!(matches!(rejected, Err(Error::LoginNeeded(_))), "{rejected:?}");
 
     let session = eu.create("shop").changes(auth()).await.unwrap();
     let token = eu.access_token("shop", &session.id, "orders").await.unwrap().token;
     let claims = verifier.verify(&token).unwrap();
     assert_eq!((claims.sub.as_str(), claims.acr.as_str()), ("ada", "2"));
-    let elsewhere = us.token_verifier("shop", "invoices").await.unwrap();
-    assert_eq!(elsewhere.verify(&token), Err(TokenRefused::Invalid), "it is for another service");
+    let invoices_verifier = us.token_verifier("shop", "invoices").await.unwrap();
+    assert_eq!(invoices_verifier.verify(&token), Err(TokenRefused::Invalid), "it is for another service");
     let bank = us.token_verifier("bank", "orders").await.unwrap();
     assert_eq!(bank.verify(&token), Err(TokenRefused::Invalid), "it is of another namespace");
     assert_eq!(verifier.verify(&format!("{}x", &token[..token.len() - 1])), Err(TokenRefused::Invalid));
@@ -62,9 +63,10 @@ async fn a_token_of_one_region_is_good_in_another_until_its_session_ends() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_refresh_token_that_is_used_twice_ends_its_session_everywhere() {
-    let cluster = Cluster::up("eu,us", 1);
-    let (eu, us) = (cluster.client("eu").await, cluster.client("us").await);
+async fn refresh_token_reuse_revokes_session_in_all_regions() {
+    let cluster = Cluster::start("eu,us", 1);
+    let eu = cluster.client("eu").await;
+    let us = cluster.client("us").await;
     let first = eu.create("shop").changes(Changes::new().auth(Auth::new("ada"))).await.unwrap();
     let (_, second) = eu.refresh("shop", &first.id, "orders").await.unwrap();
     let (token, third) = eu.refresh("shop", &second, "orders").await.unwrap();
@@ -87,52 +89,57 @@ async fn a_refresh_token_that_is_used_twice_ends_its_session_everywhere() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_bound_token_is_good_with_a_proof_of_its_key_alone() {
+async fn dpop_bound_token_requires_proof_from_its_key() {
     const TOKEN_URL: &str = "https://shop.example/token";
     const URL: &str = "https://orders.example/v1/orders";
     let claims = |number: u8, method: &str, url: &str| {
         let iat = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs();
         json!({ "jti": number.to_string(), "htm": method, "htu": url, "iat": iat })
     };
-    let of_token = |token: &str, mut claims: Value| {
+    let with_token_hash = |token: &str, mut claims: Value| {
         claims["ath"] = URL_SAFE_NO_PAD.encode(digest(&SHA256, token.as_bytes())).into();
         claims
     };
-    let cluster = Cluster::up("eu", 1);
+    let cluster = Cluster::start("eu", 1);
     let client = cluster.client("eu").await;
     let verifier = client.token_verifier("shop", "orders").await.unwrap();
     let login = Changes::new().auth(Auth::new("ada"));
     let session = client.create("shop").changes(login).await.unwrap();
-    let (owner, thief) = (sender::Sender::new(), sender::Sender::new());
+    let owner = sender::ProofSigner::new();
+    let thief = sender::ProofSigner::new();
 
-    let header = owner.proof("dpop+jwt", claims(1, "POST", TOKEN_URL));
+    let header = owner.sign_proof("dpop+jwt", claims(1, "POST", TOKEN_URL));
     let proof = KeyProof { header: &header, method: "POST", url: TOKEN_URL };
-    let elsewhere = KeyProof { url: URL, ..proof };
-    let refused = client.bound_access_token("shop", &session.id, "orders", &elsewhere).await;
-    assert!(matches!(refused, Err(Error::InvalidArgument(_))));
+    let wrong_url_proof = KeyProof { url: URL, ..proof };
+    let rejected = client.bound_access_token("shop", &session.id, "orders", &wrong_url_proof).await;
+    assert!(matches!(rejected, Err(Error::InvalidArgument(_))));
     let token = client.bound_access_token("shop", &session.id, "orders", &proof).await.unwrap().token;
 
     let verify = |token: &str, header: &str| {
         let proof = KeyProof { header, method: "GET", url: URL };
         verifier.verify_with_proof(token, &proof).map(|claims| claims.sub)
     };
-    let show = |sender: &sender::Sender, number: u8| {
-        sender.proof("dpop+jwt", of_token(&token, claims(number, "GET", URL)))
+    let sign_proof = |sender: &sender::ProofSigner, number: u8| {
+        sender.sign_proof("dpop+jwt", with_token_hash(&token, claims(number, "GET", URL)))
     };
-    assert_eq!(verify(&token, &show(&thief, 2)), Err(TokenRefused::Unproven), "it is good for its own key");
+    assert_eq!(
+        verify(&token, &sign_proof(&thief, 2)),
+        Err(TokenRefused::Unproven),
+        "it is good for its own key"
+    );
     assert_eq!(verifier.verify(&token), Err(TokenRefused::Unproven), "nor without a proof");
-    let used = show(&owner, 3);
+    let used = sign_proof(&owner, 3);
     assert_eq!(verify(&token, &used), Ok("ada".to_owned()));
     assert_eq!(verify(&token, &used), Err(TokenRefused::Unproven), "a proof is good once");
-    assert_eq!(verify(&token, &show(&owner, 4)), Ok("ada".to_owned()));
+    assert_eq!(verify(&token, &sign_proof(&owner, 4)), Ok("ada".to_owned()));
     let unbound = client.access_token("shop", &session.id, "orders").await.unwrap().token;
-    let proof = owner.proof("dpop+jwt", of_token(&unbound, claims(5, "GET", URL)));
+    let proof = owner.sign_proof("dpop+jwt", with_token_hash(&unbound, claims(5, "GET", URL)));
     assert_eq!(verify(&unbound, &proof), Err(TokenRefused::Unproven), "it is bound to no key");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_token_that_is_bound_to_a_certificate_is_good_with_that_one_alone() {
-    let cluster = Cluster::up("eu", 1);
+async fn certificate_bound_token_requires_same_certificate() {
+    let cluster = Cluster::start("eu", 1);
     let client = cluster.client("eu").await;
     let verifier = client.token_verifier("shop", "orders").await.unwrap();
     let id = client.create("shop").changes(Changes::new().auth(Auth::new("ada"))).await.unwrap().id;
@@ -140,25 +147,27 @@ async fn a_token_that_is_bound_to_a_certificate_is_good_with_that_one_alone() {
     let claims = verifier.verify_with_certificate(&token, b"abc").unwrap();
     assert_eq!(claims.cnf["x5t#S256"], "ungWv48Bz-pBQUDeXa4iI7ADYaOWF3qctBD_YfIAFa0");
     let unbound = client.access_token("shop", &id, "orders").await.unwrap().token;
-    for refused in [
+    for rejected in [
         verifier.verify_with_certificate(&token, b"abd"),
         verifier.verify(&token),
         verifier.verify_with_certificate(&unbound, b"abc"),
     ] {
-        assert_eq!(refused, Err(TokenRefused::Unproven));
+        assert_eq!(rejected, Err(TokenRefused::Unproven));
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_service_that_starts_after_a_logout_refuses_its_tokens() {
-    let cluster = Cluster::up("eu", 1);
+async fn verifier_started_after_logout_rejects_revoked_tokens() {
+    let cluster = Cluster::start("eu", 1);
     let client = cluster.client("eu").await;
     let mut revocations = client.watch("shop").revocations_only().await.unwrap();
     let log_in = async |name: &str| {
         let id = client.create("shop").changes(Changes::new().auth(Auth::new(name))).await.unwrap().id;
         (client.access_token("shop", &id, "orders").await.unwrap().token, id)
     };
-    let (ada, bob, eve) = (log_in("ada").await, log_in("bob").await, log_in("eve").await);
+    let ada = log_in("ada").await;
+    let bob = log_in("bob").await;
+    let eve = log_in("eve").await;
     client.revoke("shop", &bob.1, "logout").await.unwrap();
     let first = revocations.next().await.unwrap().unwrap().remove(0);
     assert!(matches!(first.kind, WatchKind::Revoked { .. }), "the logins are not told");

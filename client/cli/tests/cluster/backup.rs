@@ -5,16 +5,16 @@ use std::path::PathBuf;
 use serde_json::Value;
 use sojourn_client::{Auth, Changes, Client, Created};
 
-use crate::export::folder_with_the_key_of;
+use crate::export::data_dir_with_same_key;
 use crate::harness::Cluster;
 
 /// A temporary directory that contains a backup key and the backups that are encrypted with it.
-struct Backups(tempfile::TempDir);
+struct BackupDir(tempfile::TempDir);
 
-impl Backups {
+impl BackupDir {
     fn new(cluster: &Cluster) -> Self {
         let backups = Self(tempfile::tempdir().unwrap());
-        cluster.command(&["namespace", "key", "-o", &backups.path("key")]);
+        cluster.cli_ok(&["namespace", "key", "-o", &backups.path("key")]);
         backups
     }
 
@@ -22,18 +22,18 @@ impl Backups {
         self.0.path().join(name).to_str().unwrap().to_owned()
     }
 
-    fn run(&self, cluster: &Cluster, arguments: &[&str]) -> String {
-        cluster.text(&[arguments, &["--key-file", &self.path("key")]].concat())
+    fn run_with_key(&self, cluster: &Cluster, arguments: &[&str]) -> String {
+        cluster.cli_output(&[arguments, &["--key-file", &self.path("key")]].concat())
     }
 
-    fn json(&self, cluster: &Cluster, arguments: &[&str]) -> Value {
-        let text = self.run(cluster, arguments);
+    fn run_with_key_json(&self, cluster: &Cluster, arguments: &[&str]) -> Value {
+        let text = self.run_with_key(cluster, arguments);
         let first = serde_json::Deserializer::from_str(&text).into_iter().next();
         first.and_then(Result::ok).unwrap_or_else(|| panic!("{text}"))
     }
 
-    fn make(&self, cluster: &Cluster) -> String {
-        self.json(cluster, &["backup", &self.path("all")])["dir"].as_str().unwrap().to_owned()
+    fn create_backup(&self, cluster: &Cluster) -> String {
+        self.run_with_key_json(cluster, &["backup", &self.path("all")])["dir"].as_str().unwrap().to_owned()
     }
 }
 
@@ -41,7 +41,7 @@ async fn log_in(client: &Client, namespace: &'static str, user: &str) -> (&'stat
     (namespace, client.create(namespace).changes(Changes::new().auth(Auth::new(user))).await.unwrap())
 }
 
-async fn live(client: &Client, sessions: &[(&str, Created)]) -> Vec<bool> {
+async fn live_flags(client: &Client, sessions: &[(&str, Created)]) -> Vec<bool> {
     let mut live = Vec::new();
     for (namespace, session) in sessions {
         live.push(client.get(namespace, &session.id).await.is_ok());
@@ -50,57 +50,58 @@ async fn live(client: &Client, sessions: &[(&str, Created)]) -> Vec<bool> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_order_of_backups_revives_a_session_that_one_of_them_knows_as_ended() {
-    let old = Cluster::up("eu", 1);
-    let (eu, backups) = (old.client("eu").await, Backups::new(&old));
+async fn restoring_backups_in_any_order_never_resurrects_session() {
+    let old = Cluster::start("eu", 1);
+    let eu = old.client("eu").await;
+    let backups = BackupDir::new(&old);
     let mut sessions = Vec::new();
     for (namespace, user) in
         [("shop", "stays"), ("shop", "revoked"), ("shop", "everywhere"), ("flushed", "ada")]
     {
         sessions.push(log_in(&eu, namespace, user).await);
     }
-    let first = backups.make(&old);
+    let first = backups.create_backup(&old);
     eu.revoke("shop", &sessions[1].1.id, "logout").await.unwrap();
-    old.command(&["principal", "logout", "everywhere", "--namespace", "shop"]);
-    old.command(&["namespace", "logout", "flushed"]);
+    old.cli_ok(&["principal", "logout", "everywhere", "--namespace", "shop"]);
+    old.cli_ok(&["namespace", "logout", "flushed"]);
     sessions.push(log_in(&eu, "shop", "later").await);
-    let second = backups.make(&old);
+    let second = backups.create_backup(&old);
     let expected = [true, false, false, false, true];
 
-    let restored = backups.json(&old, &["restore", &first]);
+    let restored = backups.run_with_key_json(&old, &["restore", &first]);
     assert_eq!((restored["ended"].as_u64(), restored["ended_with_namespace"].as_u64()), (Some(3), Some(1)));
-    assert_eq!(live(&eu, &sessions).await, expected);
+    assert_eq!(live_flags(&eu, &sessions).await, expected);
 
     for order in [vec![&first, &second], vec![&second, &first], vec![&backups.path("all")]] {
-        let new = Cluster::up_in(folder_with_the_key_of(&old), "eu", 1);
+        let new = Cluster::start_in(data_dir_with_same_key(&old), "eu", 1);
         let client = new.client("eu").await;
         // This login conflicts with the principal's record in the backup, so the tombstones must carry its
         // global logout.
         log_in(&client, "shop", "everywhere").await;
         for path in order {
-            assert_eq!(backups.json(&new, &["restore", path])["refused"], 0);
+            assert_eq!(backups.run_with_key_json(&new, &["restore", path])["refused"], 0);
         }
-        assert_eq!(live(&client, &sessions).await, expected);
+        assert_eq!(live_flags(&client, &sessions).await, expected);
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn verify_notices_an_exchanged_file_a_missing_one_and_a_changed_manifest() {
-    let cluster = Cluster::up("eu", 1);
+async fn verify_detects_swapped_file_missing_file_and_modified_manifest() {
+    let cluster = Cluster::start("eu", 1);
     log_in(&cluster.client("eu").await, "shop", "ada").await;
-    let backups = Backups::new(&cluster);
-    let [first, second] = [(); 2].map(|()| PathBuf::from(backups.make(&cluster)));
+    let backups = BackupDir::new(&cluster);
+    let [first, second] = [(); 2].map(|()| PathBuf::from(backups.create_backup(&cluster)));
     let verify = ["restore", &backups.path("all"), "--verify"];
-    let verified = backups.json(&cluster, &verify);
+    let verified = backups.run_with_key_json(&cluster, &verify);
     assert_eq!(verified["backups"][1]["records"], 2, "{verified}");
     assert!(verified["backups"][0]["logouts_until_ms"].is_u64(), "{verified}");
 
     std::fs::copy(second.join("shop.sojourn"), first.join("shop.sojourn")).unwrap();
-    assert!(backups.run(&cluster, &verify).contains("belongs to another backup"));
+    assert!(backups.run_with_key(&cluster, &verify).contains("belongs to another backup"));
     std::fs::remove_file(first.join("shop.sojourn")).unwrap();
-    assert!(backups.run(&cluster, &verify).contains("cannot read"));
+    assert!(backups.run_with_key(&cluster, &verify).contains("cannot read"));
     let manifest = std::fs::read_to_string(first.join("manifest.json")).unwrap();
     std::fs::write(first.join("manifest.json"), manifest.replace("\"records\": 2", "\"records\": 3"))
         .unwrap();
-    assert!(backups.run(&cluster, &verify).contains("the manifest was modified"));
+    assert!(backups.run_with_key(&cluster, &verify).contains("the manifest was modified"));
 }

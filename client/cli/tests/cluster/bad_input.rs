@@ -8,7 +8,7 @@ use tonic_types::StatusExt;
 
 use crate::harness::Cluster;
 
-fn update(id: &str, edit: impl FnOnce(&mut pb::UpdateRequest)) -> pb::UpdateRequest {
+fn update_request(id: &str, edit: impl FnOnce(&mut pb::UpdateRequest)) -> pb::UpdateRequest {
     let mut request = pb::UpdateRequest {
         namespace: "shop".into(),
         session_id: id.into(),
@@ -19,14 +19,14 @@ fn update(id: &str, edit: impl FnOnce(&mut pb::UpdateRequest)) -> pb::UpdateRequ
     request
 }
 
-fn set(request: &mut pb::UpdateRequest, name: &str, kind: pb::value::Kind) {
+fn set_attribute(request: &mut pb::UpdateRequest, name: &str, kind: pb::value::Kind) {
     let changes = request.changes.get_or_insert_default();
     changes.set_attributes.insert(name.into(), pb::Value { kind: Some(kind) });
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_request_that_makes_no_sense_gets_a_clear_error_and_changes_nothing() {
-    let cluster = Cluster::up("eu", 1);
+async fn invalid_update_returns_clear_error_and_changes_nothing() {
+    let cluster = Cluster::start("eu", 1);
     let client = cluster.client("eu").await;
     let created = client.create("shop").changes(Changes::new().set("a", "1")).await.unwrap();
     let id = created.id.reveal();
@@ -39,14 +39,14 @@ async fn a_request_that_makes_no_sense_gets_a_clear_error_and_changes_nothing() 
     let cases: Vec<(&str, pb::UpdateRequest, Code, &str)> = vec![
         (
             "an unknown session",
-            update(&unknown_id, |r| set(r, "b", text("2"))),
+            update_request(&unknown_id, |r| set_attribute(r, "b", text("2"))),
             Code::NotFound,
             "SESSION_NOT_FOUND",
         ),
         (
             "an attribute that is not as expected",
-            update(id, |r| {
-                set(r, "b", text("2"));
+            update_request(id, |r| {
+                set_attribute(r, "b", text("2"));
                 let value = Some(pb::Value { kind: Some(text("another")) });
                 r.expected_here = vec![pb::Expectation { name: "a".into(), value }];
             }),
@@ -55,8 +55,8 @@ async fn a_request_that_makes_no_sense_gets_a_clear_error_and_changes_nothing() 
         ),
         (
             "an attribute of another kind than expected",
-            update(id, |r| {
-                set(r, "b", text("2"));
+            update_request(id, |r| {
+                set_attribute(r, "b", text("2"));
                 let value = Some(pb::Value { kind: Some(pb::value::Kind::Data("1".into())) });
                 r.expected_here = vec![pb::Expectation { name: "a".into(), value }];
             }),
@@ -65,8 +65,8 @@ async fn a_request_that_makes_no_sense_gets_a_clear_error_and_changes_nothing() 
         ),
         (
             "two expectations of one name",
-            update(id, |r| {
-                set(r, "b", text("2"));
+            update_request(id, |r| {
+                set_attribute(r, "b", text("2"));
                 r.expected_here = vec![pb::Expectation { name: "c".into(), value: None }; 2];
             }),
             Code::InvalidArgument,
@@ -74,8 +74,8 @@ async fn a_request_that_makes_no_sense_gets_a_clear_error_and_changes_nothing() 
         ),
         (
             "too many expectations",
-            update(id, |r| {
-                set(r, "b", text("2"));
+            update_request(id, |r| {
+                set_attribute(r, "b", text("2"));
                 let absent = |number: u32| pb::Expectation { name: format!("x{number}"), value: None };
                 r.expected_here = (0..65).map(absent).collect();
             }),
@@ -84,41 +84,41 @@ async fn a_request_that_makes_no_sense_gets_a_clear_error_and_changes_nothing() 
         ),
         (
             "a bad id",
-            update("no such/id", |r| set(r, "b", text("2"))),
+            update_request("no such/id", |r| set_attribute(r, "b", text("2"))),
             Code::InvalidArgument,
             "INVALID_FIELD",
         ),
         (
             "a bad namespace",
-            update(id, |r| {
+            update_request(id, |r| {
                 r.namespace = "Shop Nr 1".into();
-                set(r, "b", text("2"));
+                set_attribute(r, "b", text("2"));
             }),
             Code::InvalidArgument,
             "INVALID_FIELD",
         ),
         (
             "a too large value",
-            update(id, |r| set(r, "b", text(&"x".repeat(1 << 20)))),
+            update_request(id, |r| set_attribute(r, "b", text(&"x".repeat(1 << 20)))),
             Code::InvalidArgument,
             "LIMIT_EXCEEDED",
         ),
         (
             "a too long name",
-            update(id, |r| set(r, &"n".repeat(10_000), text("2"))),
+            update_request(id, |r| set_attribute(r, &"n".repeat(10_000), text("2"))),
             Code::InvalidArgument,
             "LIMIT_EXCEEDED",
         ),
         (
             "broken JSON",
-            update(id, |r| set(r, "b", pb::value::Kind::Json("{".into()))),
+            update_request(id, |r| set_attribute(r, "b", pb::value::Kind::Json("{".into()))),
             Code::InvalidArgument,
             "INVALID_FIELD",
         ),
         (
             "an unknown consistency level",
-            update(id, |r| {
-                set(r, "b", text("2"));
+            update_request(id, |r| {
+                set_attribute(r, "b", text("2"));
                 r.options.get_or_insert_default().consistency = 99;
             }),
             Code::InvalidArgument,
@@ -126,8 +126,8 @@ async fn a_request_that_makes_no_sense_gets_a_clear_error_and_changes_nothing() 
         ),
         (
             "an unknown durability level",
-            update(id, |r| {
-                set(r, "b", text("2"));
+            update_request(id, |r| {
+                set_attribute(r, "b", text("2"));
                 r.options.get_or_insert_default().durability = 99;
             }),
             Code::InvalidArgument,
@@ -135,27 +135,27 @@ async fn a_request_that_makes_no_sense_gets_a_clear_error_and_changes_nothing() 
         ),
         (
             "a malformed token",
-            update(id, |r| {
-                set(r, "b", text("2"));
+            update_request(id, |r| {
+                set_attribute(r, "b", text("2"));
                 r.options.get_or_insert_default().causal_token = bytes::Bytes::from_static(b"\xffnonsense");
             }),
             Code::InvalidArgument,
             "MALFORMED_TOKEN",
         ),
     ];
-    for (what, request, code, reason) in cases {
-        let status = sessions.update(request).await.expect_err(what);
-        assert_eq!(status.code(), code, "{what}: {status}");
-        assert_eq!(status.get_details_error_info().expect(what).reason, reason, "{what}: {status}");
-        assert!(!status.message().contains(id), "{what}: the error shows the session id");
+    for (case, request, code, reason) in cases {
+        let status = sessions.update(request).await.expect_err(case);
+        assert_eq!(status.code(), code, "{case}: {status}");
+        assert_eq!(status.get_details_error_info().expect(case).reason, reason, "{case}: {status}");
+        assert!(!status.message().contains(id), "{case}: the error shows the session id");
     }
     let after = client.get("shop", &created.id).await.unwrap().session;
     assert_eq!(after, before);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_session_of_one_namespace_is_unknown_in_another() {
-    let cluster = Cluster::up("eu", 1);
+async fn session_is_not_found_in_another_namespace() {
+    let cluster = Cluster::start("eu", 1);
     let client = cluster.client("eu").await;
     let created = client.create("shop").await.unwrap();
     assert!(matches!(client.get("bank", &created.id).await, Err(Error::NotFound)));

@@ -7,15 +7,15 @@ use sojourn_client::{Auth, Changes, Consistency};
 
 use crate::harness::{Cluster, eventually};
 
-fn help() -> String {
+fn help_text() -> String {
     String::from_utf8(Command::new(env!("CARGO_BIN_EXE_sojourn")).arg("help").output().unwrap().stdout)
         .unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_examples_of_the_help_work_in_order() {
-    let cluster = Cluster::up("eu,us,ap", 3);
-    let help = help();
+async fn help_examples_work_in_order() {
+    let cluster = Cluster::start("eu,us,ap", 3);
+    let help = help_text();
     let examples: Vec<&str> = help.lines().filter_map(|line| line.strip_prefix("  sojourn ")).collect();
     assert!(examples.len() > 5, "{help}");
     let mut id = String::new();
@@ -24,11 +24,10 @@ async fn the_examples_of_the_help_work_in_order() {
         let words: Vec<&str> =
             command.split_whitespace().map(|word| if word == "ID" { &id } else { word }).collect();
         if comment.contains("fails") {
-            eventually(example, || async { matches!(cluster.sojourn(&words).status.code(), Some(1 | 4)) })
-                .await;
+            eventually(example, || async { matches!(cluster.cli(&words).status.code(), Some(1 | 4)) }).await;
             continue;
         }
-        let output = cluster.sojourn(&words);
+        let output = cluster.cli(&words);
         assert!(output.status.success(), "{example}: {output:?}");
         let printed: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
         if let Some(created) = printed["session_id"].as_str() {
@@ -38,25 +37,26 @@ async fn the_examples_of_the_help_work_in_order() {
 }
 
 /// Returns the exit codes that the help text lists.
-fn codes() -> BTreeSet<i32> {
-    let table = help().split("Exit codes: ").nth(1).unwrap().split('.').next().unwrap().to_owned();
+fn documented_exit_codes() -> BTreeSet<i32> {
+    let table = help_text().split("Exit codes: ").nth(1).unwrap().split('.').next().unwrap().to_owned();
     table.split_whitespace().filter_map(|word| word.parse().ok()).collect()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn exit_codes_are_those_of_the_help() {
-    let cluster = Cluster::up("eu,us", 1);
+async fn exit_codes_match_help_text() {
+    let cluster = Cluster::start("eu,us", 1);
     let eu = cluster.client("eu").await;
-    let made = eu.create("default").consistency(Consistency::All).await.unwrap().id;
-    let (id, unknown) = (made.reveal(), "A".repeat(43));
+    let session_id = eu.create("default").consistency(Consistency::All).await.unwrap().id;
+    let id = session_id.reveal();
+    let unknown = "A".repeat(43);
     let mut seen = BTreeSet::new();
     let mut expect = |code: i32, arguments: &[&str]| {
-        let output = cluster.sojourn(arguments);
+        let output = cluster.cli(arguments);
         assert_eq!(output.status.code(), Some(code), "{arguments:?}: {output:?}");
         seen.insert(code);
     };
     expect(0, &["session", "get", id]);
-    let key = cluster.data.path().join("export.key").to_str().unwrap().to_owned();
+    let key = cluster.data_dir.path().join("export.key").to_str().unwrap().to_owned();
     expect(0, &["namespace", "key", "-o", &key]);
     expect(1, &["namespace", "import", &key, "--key-file", &key]);
     expect(1, &["namespace", "key", "-o", &key]);
@@ -75,7 +75,7 @@ async fn exit_codes_are_those_of_the_help() {
     expect(5, &["session", "revoke", id, "--region", "eu", "--wait", "all", "--timeout", "1s"]);
     cluster.heal();
 
-    let nodes = cluster.sojourn(&["node", "list"]).stdout;
+    let nodes = cluster.cli(&["node", "list"]).stdout;
     let nodes: serde_json::Value = serde_json::from_slice(&nodes).unwrap();
     let pid =
         nodes.as_array().unwrap().iter().find(|node| node["name"] == "us-1").unwrap()["pid"].to_string();
@@ -86,34 +86,34 @@ async fn exit_codes_are_those_of_the_help() {
     signal("-CONT");
     expect(0, &["node", "kill", "us-1"]);
     expect(3, &["session", "get", id, "--node", "us-1"]);
-    assert_eq!(seen, codes(), "each code of the help was seen, and no other");
+    assert_eq!(seen, documented_exit_codes(), "each code of the help was seen, and no other");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn namespaces_are_listed_and_exported_all_together() {
-    let cluster = Cluster::up("eu", 1);
+async fn lists_and_exports_all_namespaces() {
+    let cluster = Cluster::start("eu", 1);
     let eu = cluster.client("eu").await;
-    let backups = cluster.data.path().join("backups");
+    let backups = cluster.data_dir.path().join("backups");
     let files = || -> Vec<String> {
         let names =
             std::fs::read_dir(&backups).unwrap().map(|it| it.unwrap().file_name().into_string().unwrap());
         names.collect::<BTreeSet<_>>().into_iter().collect()
     };
-    let key = cluster.data.path().join("export.key").to_str().unwrap().to_owned();
-    cluster.command(&["namespace", "key", "-o", &key]);
+    let key = cluster.data_dir.path().join("export.key").to_str().unwrap().to_owned();
+    cluster.cli_ok(&["namespace", "key", "-o", &key]);
     let export = |rest: &[&str]| {
         let all = [&["namespace", "export", "--key-file", &key, "--dir", backups.to_str().unwrap()], rest];
-        cluster.sojourn(&all.concat())
+        cluster.cli(&all.concat())
     };
     for namespace in ["shop", "shop", "bank"] {
         eu.create(namespace).await.unwrap();
     }
     eu.create("over").await.unwrap();
-    let over = eu.create("over").await.unwrap().id;
-    eu.revoke("over", &over, "logout").await.unwrap();
+    let revoked_id = eu.create("over").await.unwrap().id;
+    eu.revoke("over", &revoked_id, "logout").await.unwrap();
     eu.set_policy("planned", "aal2", Default::default()).await.unwrap();
 
-    let list = cluster.sojourn(&["namespace", "list"]);
+    let list = cluster.cli(&["namespace", "list"]);
     let list: serde_json::Value = serde_json::from_slice(&list.stdout).unwrap();
     let count =
         |name: &str, sessions: u64| serde_json::json!({ "namespace": name, "live_sessions": sessions });
@@ -121,9 +121,9 @@ async fn namespaces_are_listed_and_exported_all_together() {
     assert_eq!(list["namespaces"], serde_json::json!(expected));
 
     let absent = export(&["nobody"]);
-    let why = String::from_utf8(absent.stderr).unwrap();
-    assert_eq!(absent.status.code(), Some(1), "{why}");
-    assert!(why.contains("nobody") && why.contains("bank, over, planned, shop"), "{why}");
+    let message = String::from_utf8(absent.stderr).unwrap();
+    assert_eq!(absent.status.code(), Some(1), "{message}");
+    assert!(message.contains("nobody") && message.contains("bank, over, planned, shop"), "{message}");
     assert_eq!(files(), [""; 0], "no file is left");
 
     assert!(export(&["--all"]).status.success());
@@ -133,13 +133,13 @@ async fn namespaces_are_listed_and_exported_all_together() {
     assert_eq!(names, ["bank", "over", "planned", "shop"]);
     for file in stamped {
         let file = backups.join(file);
-        cluster.command(&["namespace", "import", file.to_str().unwrap(), "--key-file", &key]);
+        cluster.cli_ok(&["namespace", "import", file.to_str().unwrap(), "--key-file", &key]);
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn status_counts_the_sessions_that_live() {
-    let cluster = Cluster::up("eu", 1);
+async fn status_counts_live_sessions() {
+    let cluster = Cluster::start("eu", 1);
     let eu = cluster.client("eu").await;
     let login = |name: &str| Changes::new().auth(Auth::new(name));
     let revoked = eu.create("default").await.unwrap().id;
@@ -147,7 +147,7 @@ async fn status_counts_the_sessions_that_live() {
         eu.create("default").changes(login(name)).await.unwrap();
     }
     let status = || -> serde_json::Value {
-        let output = cluster.sojourn(&["status", "--digests"]);
+        let output = cluster.cli(&["status", "--digests"]);
         assert!(output.status.success(), "one replica agrees with itself: {output:?}");
         serde_json::from_slice(&output.stdout).unwrap()
     };
@@ -157,41 +157,42 @@ async fn status_counts_the_sessions_that_live() {
     assert_eq!(status()["nodes"][0]["live_sessions"], 1);
     assert!(status()["nodes"][0]["sessions"].as_u64() > Some(4), "all records, as before");
 
-    let shown = cluster.shown(&["status"]);
-    assert!(shown.lines().all(|line| line.chars().count() <= 80), "{shown}");
-    assert!(shown.contains("Raft leader: eu-1") && !shown.contains("STARTS"), "{shown}");
+    let printed = cluster.cli_human_output(&["status"]);
+    assert!(printed.lines().all(|line| line.chars().count() <= 80), "{printed}");
+    assert!(printed.contains("Raft leader: eu-1") && !printed.contains("STARTS"), "{printed}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn answers_to_people_say_what_is_so_and_what_to_try() {
-    let cluster = Cluster::up("eu,us", 2);
+async fn human_output_explains_result_and_suggests_next_step() {
+    let cluster = Cluster::start("eu,us", 2);
     let eu = cluster.client("eu").await;
     let login = Changes::new().auth(Auth::new("ada"));
     let id = eu.create("shop").changes(login).consistency(Consistency::All).await.unwrap().id;
     let id = id.reveal();
 
-    let elsewhere = cluster.shown(&["session", "get", id, "--region", "us"]);
+    let not_found = cluster.cli_human_output(&["session", "get", id, "--region", "us"]);
     for part in ["namespace default", "region us", "--namespace NAME", "namespace list"] {
-        assert!(elsewhere.contains(part), "{part}: {elsewhere}");
+        assert!(not_found.contains(part), "{part}: {not_found}");
     }
-    let explained = cluster.shown(&["explain", id, "--region", "us"]);
+    let explained = cluster.cli_human_output(&["explain", id, "--region", "us"]);
     assert!(explained.contains("namespace default") && explained.contains("region us"), "{explained}");
-    let got = cluster.shown(&["session", "get", id, "--namespace", "shop"]);
+    let got = cluster.cli_human_output(&["session", "get", id, "--namespace", "shop"]);
     assert!(got.contains(" UTC, in 29 min") && got.contains(" UTC, in 11 h"), "{got}");
-    let touched = cluster.shown(&["session", "touch", id, "--namespace", "shop"]);
+    let touched = cluster.cli_human_output(&["session", "touch", id, "--namespace", "shop"]);
     assert!(touched.contains("expires in 29 min"), "{touched}");
 
-    let told = cluster.shown(&["principal", "logout", "ada", "--namespace", "shop"]);
-    assert!(told.contains("logged out everywhere") && !told.contains("none"), "{told}");
+    let printed = cluster.cli_human_output(&["principal", "logout", "ada", "--namespace", "shop"]);
+    assert!(printed.contains("logged out everywhere") && !printed.contains("none"), "{printed}");
     eventually("it is applied everywhere", || async {
-        let told = cluster.shown(&["principal", "logout", "ada", "--namespace", "shop", "--wait", "all"]);
-        told.contains("applied in eu, us")
+        let printed =
+            cluster.cli_human_output(&["principal", "logout", "ada", "--namespace", "shop", "--wait", "all"]);
+        printed.contains("applied in eu, us")
     })
     .await;
 }
 
 #[test]
-fn a_password_in_a_url_is_not_repeated() {
+fn errors_do_not_echo_url_password() {
     const URL: &str = "redis://:hunter2hunter2@127.0.0.1:1";
     for arguments in [
         &["import", "redis", "--prefix", "a", "--from", URL][..],
@@ -206,13 +207,13 @@ fn a_password_in_a_url_is_not_repeated() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_local_cluster_starts_after_its_directory_was_moved() {
-    let mut cluster = Cluster::up("eu", 1);
+async fn local_cluster_starts_after_directory_is_moved() {
+    let mut cluster = Cluster::start("eu", 1);
     let id = cluster.client("eu").await.create("shop").await.unwrap().id;
     cluster.stop();
     let moved = tempfile::tempdir().unwrap();
-    std::fs::rename(cluster.data.path(), moved.path()).unwrap();
-    cluster.data = moved;
-    cluster.stop_and_start();
+    std::fs::rename(cluster.data_dir.path(), moved.path()).unwrap();
+    cluster.data_dir = moved;
+    cluster.restart();
     cluster.client("eu").await.get("shop", &id).await.unwrap();
 }

@@ -4,19 +4,19 @@ use sojourn_client::{Changes, Client, Error, SessionId};
 
 use crate::harness::{Cluster, eventually};
 
-const CALLERS: usize = 8;
-const ROUNDS: usize = 10;
+const CONCURRENT_CALLERS: usize = 8;
+const TICKETS_PER_CALLER: usize = 10;
 
-async fn tickets(client: &Client, id: &SessionId) -> usize {
+async fn remaining_tickets(client: &Client, id: &SessionId) -> usize {
     client.get("shop", id).await.unwrap().session.text("tickets").unwrap().parse().unwrap()
 }
 
 /// Decrements the ticket count with compare-and-set, and retries on conflict.
-async fn take(client: &Client, id: &SessionId) {
+async fn claim_ticket(client: &Client, id: &SessionId) {
     loop {
-        let held = tickets(client, id).await;
-        let changes = Changes::new().set("tickets", (held - 1).to_string());
-        match client.update("shop", id, changes).expect_here("tickets", held.to_string()).await {
+        let remaining = remaining_tickets(client, id).await;
+        let changes = Changes::new().set("tickets", (remaining - 1).to_string());
+        match client.update("shop", id, changes).expect_here("tickets", remaining.to_string()).await {
             Ok(_) => return,
             Err(Error::NotAsExpected(_)) => {}
             Err(error) => panic!("{error}"),
@@ -25,25 +25,26 @@ async fn take(client: &Client, id: &SessionId) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn of_many_callers_at_one_replica_each_takes_another_ticket() {
-    let cluster = Cluster::up("eu,us,ap", 1);
+async fn compare_and_set_is_atomic_on_one_replica() {
+    let cluster = Cluster::start("eu,us,ap", 1);
     let client = cluster.client("eu").await;
-    let all = CALLERS * ROUNDS;
+    let total = CONCURRENT_CALLERS * TICKETS_PER_CALLER;
     let created =
-        client.create("shop").changes(Changes::new().set("tickets", all.to_string())).await.unwrap();
-    let callers = (0..CALLERS).map(|_| async {
-        for _ in 0..ROUNDS {
-            take(&client, &created.id).await;
+        client.create("shop").changes(Changes::new().set("tickets", total.to_string())).await.unwrap();
+    let callers = (0..CONCURRENT_CALLERS).map(|_| async {
+        for _ in 0..TICKETS_PER_CALLER {
+            claim_ticket(&client, &created.id).await;
         }
     });
     futures::future::join_all(callers).await;
-    assert_eq!(tickets(&client, &created.id).await, 0);
+    assert_eq!(remaining_tickets(&client, &created.id).await, 0);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn two_regions_that_are_cut_may_both_succeed_and_one_write_holds() {
-    let cluster = Cluster::up("eu,us,ap", 1);
-    let (eu, us) = (cluster.client("eu").await, cluster.client("us").await);
+async fn compare_and_set_succeeds_on_both_sides_of_partition_and_last_write_wins() {
+    let cluster = Cluster::start("eu,us,ap", 1);
+    let eu = cluster.client("eu").await;
+    let us = cluster.client("us").await;
     let created = eu.create("shop").await.unwrap();
     us.get("shop", &created.id).after(&created.token).await.unwrap();
     cluster.isolate("eu");

@@ -8,7 +8,7 @@ use serde_json::Value as Json;
 use crate::harness::Cluster;
 
 /// Runs the CLI with `home` as its working and configuration directory, so that it finds no local cluster.
-fn run(home: &Path, arguments: &[&str], variables: &[(&str, &str)]) -> Output {
+fn run_cli(home: &Path, arguments: &[&str], variables: &[(&str, &str)]) -> Output {
     Command::new(env!("CARGO_BIN_EXE_sojourn"))
         .args(arguments)
         .args(["--output", "json"])
@@ -20,47 +20,61 @@ fn run(home: &Path, arguments: &[&str], variables: &[(&str, &str)]) -> Output {
 }
 
 #[track_caller]
-fn answer(output: &Output) -> Json {
+fn expect_json_output(output: &Output) -> Json {
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     serde_json::from_slice(&output.stdout).unwrap()
 }
 
 #[test]
-fn every_command_reaches_a_cluster_that_was_named_and_none_that_was_not() {
-    let (cluster, home) = (Cluster::up("eu,us", 1), tempfile::tempdir().unwrap());
+fn commands_reach_remote_cluster_only_when_it_is_selected() {
+    let cluster = Cluster::start("eu,us", 1);
+    let home = tempfile::tempdir().unwrap();
     let home = home.path();
     let file = |name: &str| cluster.tls_dir().join(name).display().to_string();
-    let (ca, cert, key) = (file("ca.pem"), file("client.pem"), file("client.key"));
+    let ca = file("ca.pem");
+    let cert = file("client.pem");
+    let key = file("client.key");
     let endpoints = cluster.addresses("us").join(",");
-    let named = ["--endpoints", &endpoints, "--ca", &ca, "--cert", &cert, "--key", &key];
+    let connection_flags = ["--endpoints", &endpoints, "--ca", &ca, "--cert", &cert, "--key", &key];
 
-    assert_eq!(run(home, &["status"], &[]).status.code(), Some(3), "there is no cluster yet");
-    let status = answer(&run(home, &[&["status"], &named[..]].concat(), &[]));
+    assert_eq!(run_cli(home, &["status"], &[]).status.code(), Some(3), "there is no cluster yet");
+    let status = expect_json_output(&run_cli(home, &[&["status"], &connection_flags[..]].concat(), &[]));
     assert_eq!(status["nodes"].as_array().unwrap().len(), 2, "{status}");
-    assert_eq!(run(home, &["status", "--endpoints", &endpoints], &[]).status.code(), Some(2));
-    assert_eq!(run(home, &[&["status", "--data", "x"], &named[..]].concat(), &[]).status.code(), Some(2));
+    assert_eq!(run_cli(home, &["status", "--endpoints", &endpoints], &[]).status.code(), Some(2));
+    assert_eq!(
+        run_cli(home, &[&["status", "--data", "x"], &connection_flags[..]].concat(), &[]).status.code(),
+        Some(2)
+    );
 
-    answer(&run(home, &[&["context", "add", "prod"], &named[..]].concat(), &[]));
-    let made = answer(&run(home, &["session", "create", "--region", "eu", "--attr", "user=ada"], &[]));
-    let id = made["session_id"].as_str().unwrap();
-    let read = answer(&run(home, &["session", "get", id, "--region", "us", "--context", "prod"], &[]));
+    expect_json_output(&run_cli(home, &[&["context", "add", "prod"], &connection_flags[..]].concat(), &[]));
+    let created = expect_json_output(&run_cli(
+        home,
+        &["session", "create", "--region", "eu", "--attr", "user=ada"],
+        &[],
+    ));
+    let id = created["session_id"].as_str().unwrap();
+    let read = expect_json_output(&run_cli(
+        home,
+        &["session", "get", id, "--region", "us", "--context", "prod"],
+        &[],
+    ));
     assert!(read.to_string().contains("ada"), "{read}");
-    answer(&run(home, &["node", "drain", "eu-1", "--dry-run"], &[]));
-    let killed = run(home, &["node", "kill", "eu-1"], &[]);
+    expect_json_output(&run_cli(home, &["node", "drain", "eu-1", "--dry-run"], &[]));
+    let killed = run_cli(home, &["node", "kill", "eu-1"], &[]);
     assert_eq!(killed.status.code(), Some(2), "the nodes are none of this machine");
 
-    answer(&run(home, &["context", "use", "local"], &[]));
-    assert_eq!(run(home, &["status"], &[]).status.code(), Some(3));
-    answer(&run(home, &["status"], &[("SOJOURN_CONTEXT", "prod")]));
-    let lone = run(home, &["status"], &[("SOJOURN_ENDPOINTS", &endpoints)]);
-    assert_eq!(lone.status.code(), Some(3), "the variable may be an application's");
-    let all = [
+    expect_json_output(&run_cli(home, &["context", "use", "local"], &[]));
+    assert_eq!(run_cli(home, &["status"], &[]).status.code(), Some(3));
+    expect_json_output(&run_cli(home, &["status"], &[("SOJOURN_CONTEXT", "prod")]));
+    let endpoints_only = run_cli(home, &["status"], &[("SOJOURN_ENDPOINTS", &endpoints)]);
+    assert_eq!(endpoints_only.status.code(), Some(3), "the variable may be an application's");
+    let variables = [
         ("SOJOURN_ENDPOINTS", &*endpoints),
         ("SOJOURN_CA", &ca),
         ("SOJOURN_CERT", &cert),
         ("SOJOURN_KEY", &key),
     ];
-    answer(&run(home, &["members"], &all));
-    answer(&run(home, &["context", "remove", "prod"], &[]));
-    assert_eq!(run(home, &["status", "--context", "prod"], &[]).status.code(), Some(2));
+    expect_json_output(&run_cli(home, &["members"], &variables));
+    expect_json_output(&run_cli(home, &["context", "remove", "prod"], &[]));
+    assert_eq!(run_cli(home, &["status", "--context", "prod"], &[]).status.code(), Some(2));
 }

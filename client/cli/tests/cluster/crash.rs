@@ -7,18 +7,18 @@ use sojourn_client::{Changes, Durability};
 use crate::harness::{Cluster, eventually};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_killed_node_counts_its_starts_and_meets_its_peers_again() {
-    let cluster = Cluster::up("eu,us,ap", 1);
+async fn killed_node_increments_incarnation_and_catches_up() {
+    let cluster = Cluster::start("eu,us,ap", 1);
     let client = cluster.client("eu").await;
     let created = client.create("shop").changes(Changes::new().add("n", 1)).await.unwrap();
     let address = cluster.addresses("ap")[0].clone();
     let before = client.status(&address, false).await.unwrap().incarnation;
 
-    cluster.command(&["node", "kill", "ap-1"]);
+    cluster.cli_ok(&["node", "kill", "ap-1"]);
     for _ in 0..10 {
         client.update("shop", &created.id, Changes::new().add("n", 1)).await.unwrap();
     }
-    cluster.command(&["node", "restart", "ap-1"]);
+    cluster.cli_ok(&["node", "restart", "ap-1"]);
 
     eventually("digests agree", || async { cluster.digests_agree() }).await;
     let after = client.status(&address, false).await.unwrap().incarnation;
@@ -27,8 +27,8 @@ async fn a_killed_node_counts_its_starts_and_meets_its_peers_again() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn sessions_go_on_without_a_raft_leader() {
-    let cluster = Cluster::up("eu,us,ap", 1);
+async fn serves_sessions_without_raft_leader() {
+    let cluster = Cluster::start("eu,us,ap", 1);
     let client = cluster.client("ap").await;
     let voters =
         || async { client.members().await.unwrap().members.iter().filter(|member| member.voter).count() };
@@ -37,7 +37,7 @@ async fn sessions_go_on_without_a_raft_leader() {
     let address = cluster.addresses("ap")[0].clone();
     let created = client.create("shop").await.unwrap();
     for node in ["eu-1", "us-1"] {
-        cluster.command(&["node", "kill", node]);
+        cluster.cli_ok(&["node", "kill", node]);
     }
 
     let no_leader = || async { client.status(&address, false).await.unwrap().raft_leader == 0 };

@@ -2,39 +2,40 @@
 
 use crate::harness::{Cluster, eventually};
 
-fn causes(cluster: &Cluster) -> Vec<String> {
-    let findings: Vec<serde_json::Value> =
-        serde_json::from_slice(&cluster.sojourn(&["doctor"]).stdout).unwrap();
+fn diagnosed_causes(cluster: &Cluster) -> Vec<String> {
+    let findings: Vec<serde_json::Value> = serde_json::from_slice(&cluster.cli(&["doctor"]).stdout).unwrap();
     findings.iter().map(|finding| finding["cause"].as_str().unwrap().to_owned()).collect()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_partition_and_a_lost_majority_are_named_once() {
-    let cluster = Cluster::up("eu,us", 3);
+async fn reports_network_partition_and_lost_majority_once_each() {
+    let cluster = Cluster::start("eu,us", 3);
     let eu = cluster.client("eu").await;
-    eventually("the cluster is healthy", || async { causes(&cluster).is_empty() }).await;
+    eventually("the cluster is healthy", || async { diagnosed_causes(&cluster).is_empty() }).await;
 
     cluster.isolate("eu");
     for _ in 0..50 {
         eu.create("shop").await.unwrap();
     }
-    eventually("the partition is the only finding", || async { causes(&cluster) == ["network_partition"] })
-        .await;
-    let doctor = cluster.shown(&["doctor"]);
+    eventually("the partition is the only finding", || async {
+        diagnosed_causes(&cluster) == ["network_partition"]
+    })
+    .await;
+    let doctor = cluster.cli_human_output(&["doctor"]);
     assert!(
         doctor.lines().count() <= 4 && doctor.contains("Effect: ") && doctor.contains("Remedy: "),
         "{doctor}"
     );
-    let status = cluster.shown(&["status"]);
+    let status = cluster.cli_human_output(&["status"]);
     assert!(status.contains("network partition between regions [eu] and [us]"), "{status}");
 
     // The bootstrap node's region has three of the five voters.
     for node in ["eu-1", "eu-2", "eu-3"] {
-        cluster.command(&["node", "kill", node]);
+        cluster.cli_ok(&["node", "kill", node]);
     }
     eventually("the majority is missed", || async {
-        causes(&cluster) == ["region_unreachable", "no_raft_majority"]
+        diagnosed_causes(&cluster) == ["region_unreachable", "no_raft_majority"]
     })
     .await;
-    assert!(cluster.shown(&["status"]).contains("Raft leader: none"));
+    assert!(cluster.cli_human_output(&["status"]).contains("Raft leader: none"));
 }

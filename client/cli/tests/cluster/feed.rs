@@ -13,29 +13,33 @@ use sojourn_proto::feed::v1::feed_service_client::FeedServiceClient;
 use tonic::Code;
 use tonic_types::StatusExt;
 
-use crate::harness::{Cluster, PATIENCE, eventually};
-use crate::newcomer::{self, Newcomer};
+use crate::extra_node::{self, ExtraNode};
+use crate::harness::{Cluster, WAIT_TIMEOUT, eventually};
 
 /// Appends events from `watch` to `received` until `condition` is true for them. Panics on timeout.
-async fn read_until(watch: &mut Watch, told: &mut Vec<WatchEvent>, holds: impl Fn(&[WatchEvent]) -> bool) {
+async fn read_until(
+    watch: &mut Watch,
+    received: &mut Vec<WatchEvent>,
+    condition: impl Fn(&[WatchEvent]) -> bool,
+) {
     let reading = async {
-        while !holds(told) {
+        while !condition(received) {
             let events = watch.next().await.expect("the feed ended").unwrap();
             // Ignore `Missed` events that concern only expiries. On a slow machine, a node may be down long
             // enough to miss some.
             let is_wanted = |it: &WatchEvent| !matches!(it.kind, WatchKind::Missed { changes: false, .. });
-            told.extend(events.into_iter().filter(is_wanted));
+            received.extend(events.into_iter().filter(is_wanted));
         }
     };
-    let in_time = tokio::time::timeout(PATIENCE, reading).await;
-    assert!(in_time.is_ok(), "told in time: {told:?}");
+    let in_time = tokio::time::timeout(WAIT_TIMEOUT, reading).await;
+    assert!(in_time.is_ok(), "told in time: {received:?}");
 }
 
 /// Returns a short description of each event, grouped by session key.
-fn words(told: &[WatchEvent]) -> BTreeMap<[u8; 16], Vec<String>> {
+fn summarize_events(events: &[WatchEvent]) -> BTreeMap<[u8; 16], Vec<String>> {
     let mut words: BTreeMap<_, Vec<String>> = BTreeMap::new();
-    for event in told {
-        let word = match &event.kind {
+    for event in events {
+        let summary = match &event.kind {
             WatchKind::Created(_) => "created".to_owned(),
             WatchKind::Changed(changed) => {
                 let names = changed.attributes.iter().map(|attribute| attribute.name.clone());
@@ -46,58 +50,64 @@ fn words(told: &[WatchEvent]) -> BTreeMap<[u8; 16], Vec<String>> {
             WatchKind::LoggedOut { kept } => format!("logged out but {}", u8::from(kept.is_some())),
             other => format!("{other:?}"),
         };
-        words.entry(event.key).or_default().push(word);
+        words.entry(event.key).or_default().push(summary);
     }
     words
 }
 
 /// Creates a session on all replicas, so that no watch that starts later reports its creation.
-async fn make(client: &Client, changes: Changes) -> SessionId {
+async fn create_on_all_replicas(client: &Client, changes: Changes) -> SessionId {
     client.create("shop").changes(changes).consistency(Consistency::All).await.unwrap().id
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_happens_in_one_region_is_told_in_each() {
-    let cluster = Cluster::up("eu,us,ap", 1);
+async fn feed_reports_events_in_every_region() {
+    let cluster = Cluster::start("eu,us,ap", 1);
     let clients = [cluster.client("eu").await, cluster.client("us").await, cluster.client("ap").await];
     let mut watches = Vec::new();
     for client in &clients {
         watches.push(client.watch("shop").include_values().final_state().await.unwrap());
     }
-    let mut of_ada = clients[1].watch("shop").principal("ada").await.unwrap();
+    let mut ada_watch = clients[1].watch("shop").principal("ada").await.unwrap();
     let eu = &clients[0];
 
-    let kept = make(eu, Changes::new().auth(Auth::new("ada").level(1)).set("cart", "1 apple")).await;
-    let mut of_one = clients[2].watch("shop").session(&kept).await.unwrap();
-    eu.update("shop", &kept, Changes::new().set("cart", "2 apples").add("n", 2).add_member("tags", "red"))
-        .await
-        .unwrap();
-    eu.touch("shop", &kept).await.unwrap();
+    let ada_session =
+        create_on_all_replicas(eu, Changes::new().auth(Auth::new("ada").level(1)).set("cart", "1 apple"))
+            .await;
+    let mut session_watch = clients[2].watch("shop").session(&ada_session).await.unwrap();
+    eu.update(
+        "shop",
+        &ada_session,
+        Changes::new().set("cart", "2 apples").add("n", 2).add_member("tags", "red"),
+    )
+    .await
+    .unwrap();
+    eu.touch("shop", &ada_session).await.unwrap();
     let short =
         eu.create("shop").idle_timeout_ms(1_500).changes(Changes::new().set("a", "b")).await.unwrap().id;
-    make(eu, Changes::new().set("cart", "3")).await;
+    create_on_all_replicas(eu, Changes::new().set("cart", "3")).await;
     let foreign = eu.create("other").await.unwrap().id;
     eu.revoke("other", &foreign, "logout").await.unwrap();
-    eu.revoke("shop", &kept, "logout").await.unwrap();
+    eu.revoke("shop", &ada_session, "logout").await.unwrap();
 
     for watch in &mut watches {
-        let mut told = Vec::new();
-        let is_done = |told: &[WatchEvent]| {
-            let words = words(told);
+        let mut events = Vec::new();
+        let is_done = |events: &[WatchEvent]| {
+            let words = summarize_events(events);
             words.values().flatten().any(|word| word == "expired")
                 && words.values().flatten().any(|word| word == "revoked logout")
                 && words.len() == 3
         };
-        read_until(watch, &mut told, is_done).await;
-        let words: BTreeSet<Vec<String>> = words(&told).into_values().collect();
+        read_until(watch, &mut events, is_done).await;
+        let words: BTreeSet<Vec<String>> = summarize_events(&events).into_values().collect();
         let expected =
             [vec!["created", "cart", "revoked logout"], vec!["created", "expired"], vec!["created"]];
         let expected: BTreeSet<Vec<String>> =
             expected.into_iter().map(|words| words.into_iter().map(str::to_owned).collect()).collect();
         assert_eq!(words, expected);
-        let now_ms = told.iter().filter_map(|event| event.at_ms).max().unwrap();
-        assert!(told.iter().all(|event| event.at_ms.unwrap_or(now_ms) + 60_000 > now_ms));
-        for event in &told {
+        let now_ms = events.iter().filter_map(|event| event.at_ms).max().unwrap();
+        assert!(events.iter().all(|event| event.at_ms.unwrap_or(now_ms) + 60_000 > now_ms));
+        for event in &events {
             assert_eq!((event.namespace.as_str(), event.principal_unknown), ("shop", false));
             match &event.kind {
                 WatchKind::Changed(changed) => {
@@ -120,97 +130,110 @@ async fn what_happens_in_one_region_is_told_in_each() {
             }
         }
     }
-    let is_revoked = |told: &[WatchEvent]| told.iter().any(|it| matches!(it.kind, WatchKind::Revoked { .. }));
-    let mut told = Vec::new();
-    read_until(&mut of_ada, &mut told, is_revoked).await;
-    assert_eq!(words(&told).into_values().collect::<Vec<_>>(), [["created", "cart", "revoked logout"]]);
-    let WatchKind::Changed(changed) = &told[1].kind else { panic!("not changed") };
+    let is_revoked =
+        |events: &[WatchEvent]| events.iter().any(|it| matches!(it.kind, WatchKind::Revoked { .. }));
+    let mut events = Vec::new();
+    read_until(&mut ada_watch, &mut events, is_revoked).await;
+    assert_eq!(
+        summarize_events(&events).into_values().collect::<Vec<_>>(),
+        [["created", "cart", "revoked logout"]]
+    );
+    let WatchKind::Changed(changed) = &events[1].kind else { panic!("not changed") };
     assert_eq!(
         (&changed.attributes[0].value, changed.counters[0].sum),
         (&None, None),
         "values were not asked for"
     );
-    let mut told = Vec::new();
-    read_until(&mut of_one, &mut told, is_revoked).await;
-    let told = words(&told).into_values().collect::<Vec<_>>();
-    assert_eq!(told.len(), 1, "one session");
-    assert!(told[0].ends_with(&["cart".to_owned(), "revoked logout".to_owned()]), "{told:?}");
+    let mut events = Vec::new();
+    read_until(&mut session_watch, &mut events, is_revoked).await;
+    let events = summarize_events(&events).into_values().collect::<Vec<_>>();
+    assert_eq!(events.len(), 1, "one session");
+    assert!(events[0].ends_with(&["cart".to_owned(), "revoked logout".to_owned()]), "{events:?}");
     assert!(matches!(clients[2].get("shop", &short).await, Err(Error::NotFound)));
 
-    let tells_of_one = |told: &Result<Vec<WatchEvent>, Error>| {
+    let has_creation = |events: &Result<Vec<WatchEvent>, Error>| {
         let is_new = |event: &WatchEvent| matches!(event.kind, WatchKind::Created(_));
-        ready(told.as_ref().is_ok_and(|told| told.iter().any(is_new)))
+        ready(events.as_ref().is_ok_and(|events| events.iter().any(is_new)))
     };
-    let mut stream = pin!(watches.remove(0).into_stream().filter(tells_of_one));
+    let mut stream = pin!(watches.remove(0).into_stream().filter(has_creation));
     eu.create("shop").await.unwrap();
-    assert!(tokio::time::timeout(PATIENCE, stream.next()).await.unwrap().is_some());
+    assert!(tokio::time::timeout(WAIT_TIMEOUT, stream.next()).await.unwrap().is_some());
 }
 
 /// Waits for `count` revocation or global logout events, and returns a description of each, prefixed with its
 /// principal.
-async fn told_of(watch: &mut Watch, count: usize) -> Vec<String> {
-    let (mut told, mut ends) = (Vec::new(), Vec::new());
-    let is_end =
+async fn read_logout_events(watch: &mut Watch, count: usize) -> Vec<String> {
+    let mut events = Vec::new();
+    let mut logouts = Vec::new();
+    let is_logout =
         |it: &&WatchEvent| matches!(it.kind, WatchKind::LoggedOut { .. } | WatchKind::Revoked { .. });
-    read_until(watch, &mut told, |told| told.iter().filter(is_end).count() >= count).await;
-    for event in told.iter().filter(is_end) {
+    read_until(watch, &mut events, |events| events.iter().filter(is_logout).count() >= count).await;
+    for event in events.iter().filter(is_logout) {
         assert_eq!((event.region.as_deref(), event.principal_unknown), (Some("eu"), false));
         let principal = event.principal.clone().unwrap();
-        ends.extend(
-            words(std::slice::from_ref(event)).into_values().flatten().map(|it| format!("{principal} {it}")),
+        logouts.extend(
+            summarize_events(std::slice::from_ref(event))
+                .into_values()
+                .flatten()
+                .map(|it| format!("{principal} {it}")),
         );
     }
-    ends
+    logouts
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn ends_through_a_principal_are_told_in_each_region_from_any_cursor() {
-    let mut cluster = Cluster::up("eu,us,ap", 1);
-    let (eu, us) = (cluster.client("eu").await, cluster.client("us").await);
+async fn feed_reports_principal_logouts_in_remote_region_and_after_restart() {
+    let mut cluster = Cluster::start("eu,us,ap", 1);
+    let eu = cluster.client("eu").await;
+    let us = cluster.client("us").await;
     let login = |principal: &str| Changes::new().auth(Auth::new(principal));
-    let (one, other) = (make(&eu, login("ada")).await, make(&eu, login("ada")).await);
-    make(&eu, login("bob")).await;
-    let mut of_all = us.watch("shop").await.unwrap();
-    let mut of_bob = us.watch("shop").principal("bob").await.unwrap();
-    let mut of_other_namespace = us.watch("bank").await.unwrap();
-    let (mut of_one, mut of_the_other) =
-        (us.watch("shop").session(&one).await.unwrap(), us.watch("shop").session(&other).await.unwrap());
+    let first = create_on_all_replicas(&eu, login("ada")).await;
+    let second = create_on_all_replicas(&eu, login("ada")).await;
+    create_on_all_replicas(&eu, login("bob")).await;
+    let mut namespace_watch = us.watch("shop").await.unwrap();
+    let mut bob_watch = us.watch("shop").principal("bob").await.unwrap();
+    let mut bank_watch = us.watch("bank").await.unwrap();
+    let mut first_watch = us.watch("shop").session(&first).await.unwrap();
+    let mut second_watch = us.watch("shop").session(&second).await.unwrap();
 
     let listed = eu.list_sessions("shop", "ada").await.unwrap();
     eu.end_session("shop", "ada", &listed[0].session_ref, "stolen").await.unwrap();
-    assert_eq!(told_of(&mut of_all, 1).await, ["ada revoked stolen"]);
-    let cursor = of_all.cursor();
-    let is_one_live = eu.get("shop", &one).await.is_ok();
-    let kept = if is_one_live { &one } else { &other };
-    eu.end_all_sessions("shop", "ada").keep(kept).await.unwrap();
+    assert_eq!(read_logout_events(&mut namespace_watch, 1).await, ["ada revoked stolen"]);
+    let cursor = namespace_watch.cursor();
+    let is_first_live = eu.get("shop", &first).await.is_ok();
+    let exempted = if is_first_live { &first } else { &second };
+    eu.end_all_sessions("shop", "ada").keep(exempted).await.unwrap();
     eu.end_all_sessions("shop", "bob").await.unwrap();
     eu.end_all_sessions("bank", "carl").await.unwrap();
 
     let rest = ["ada logged out but 1", "bob logged out but 0"];
-    assert_eq!(told_of(&mut of_all, 2).await, rest);
-    assert_eq!(told_of(&mut of_bob, 1).await, ["bob logged out but 0"]);
-    assert_eq!(told_of(&mut of_other_namespace, 1).await, ["carl logged out but 0"]);
-    cluster.stop_and_start();
+    assert_eq!(read_logout_events(&mut namespace_watch, 2).await, rest);
+    assert_eq!(read_logout_events(&mut bob_watch, 1).await, ["bob logged out but 0"]);
+    assert_eq!(read_logout_events(&mut bank_watch, 1).await, ["carl logged out but 0"]);
+    cluster.restart();
     let us = cluster.client("us").await;
     let mut again = us.watch("shop").from_cursor(cursor).await.unwrap();
-    assert_eq!(told_of(&mut again, 2).await, rest, "after a restart, from the cursor");
+    assert_eq!(read_logout_events(&mut again, 2).await, rest, "after a restart, from the cursor");
 
     // A watch on the exempted session does not report the global logout that exempted it.
-    let (gone, stays) =
-        if kept == &one { (&mut of_the_other, &mut of_one) } else { (&mut of_one, &mut of_the_other) };
-    assert_eq!(told_of(gone, 2).await, ["ada revoked stolen", "ada logged out but 1"]);
+    let (revoked_watch, exempted_watch) = if exempted == &first {
+        (&mut second_watch, &mut first_watch)
+    } else {
+        (&mut first_watch, &mut second_watch)
+    };
+    assert_eq!(read_logout_events(revoked_watch, 2).await, ["ada revoked stolen", "ada logged out but 1"]);
     let eu = cluster.client("eu").await;
     eu.end_all_sessions("shop", "ada").await.unwrap();
-    assert_eq!(told_of(stays, 1).await, ["ada logged out but 0"]);
+    assert_eq!(read_logout_events(exempted_watch, 1).await, ["ada logged out but 0"]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_feed_goes_on_where_it_was_after_a_drop_a_kill_and_a_restart() {
-    let cluster = Cluster::up("eu,us,ap", 1);
+async fn feed_resumes_from_cursor_after_disconnect_kill_and_restart() {
+    let cluster = Cluster::start("eu,us,ap", 1);
     let client = cluster.client("eu").await;
     let mut ids = Vec::new();
     for _ in 0..8 {
-        ids.push(make(&client, Changes::new()).await);
+        ids.push(create_on_all_replicas(&client, Changes::new()).await);
     }
     let mut watch = client.watch("shop").await.unwrap();
     let write = async |round: usize| {
@@ -219,8 +242,8 @@ async fn a_feed_goes_on_where_it_was_after_a_drop_a_kill_and_a_restart() {
             client.update("shop", id, changes).consistency(Consistency::All).await.unwrap();
         }
     };
-    let names = |told: &[WatchEvent]| -> Vec<String> {
-        let mut names: Vec<String> = words(told).into_values().flatten().collect();
+    let names = |events: &[WatchEvent]| -> Vec<String> {
+        let mut names: Vec<String> = summarize_events(events).into_values().flatten().collect();
         names.sort_unstable();
         names
     };
@@ -230,70 +253,79 @@ async fn a_feed_goes_on_where_it_was_after_a_drop_a_kill_and_a_restart() {
         names.sort_unstable();
         names
     };
-    let mut told = Vec::new();
+    let mut events = Vec::new();
     write(0).await;
-    read_until(&mut watch, &mut told, |told| told.len() >= 8).await;
-    assert_eq!(names(&told), expected(1));
+    read_until(&mut watch, &mut events, |events| events.len() >= 8).await;
+    assert_eq!(names(&events), expected(1));
 
     // Drop the watch and resume from its serialized cursor. The feed must report the writes in between.
-    let kept = watch.cursor().to_bytes();
+    let saved_cursor = watch.cursor().to_bytes();
     drop(watch);
     write(1).await;
-    let cursor = WatchCursor::from_bytes(&kept).unwrap();
+    let cursor = WatchCursor::from_bytes(&saved_cursor).unwrap();
     let mut watch = client.watch("shop").from_cursor(cursor).await.unwrap();
-    read_until(&mut watch, &mut told, |told| told.len() >= 16).await;
-    assert_eq!(names(&told), expected(2));
+    read_until(&mut watch, &mut events, |events| events.len() >= 16).await;
+    assert_eq!(names(&events), expected(2));
 
     // Kill and restart each node while the watch is open. The watch must fail over to the other nodes.
     for (round, node) in (2..5).zip(["eu-1", "us-1", "ap-1"]) {
-        write_around(&cluster, &client, &ids, node, round).await;
-        read_until(&mut watch, &mut told, |told| told.len() >= (round + 1) * 8).await;
-        assert_eq!(names(&told), expected(round + 1), "after {node} was killed");
+        write_round_with_node_down(&cluster, &client, &ids, node, round).await;
+        read_until(&mut watch, &mut events, |events| events.len() >= (round + 1) * 8).await;
+        assert_eq!(names(&events), expected(round + 1), "after {node} was killed");
         eventually("digests agree", || async { cluster.digests_agree() }).await;
     }
 
     // Resume from the first cursor again. Every node has restarted since, so the events come from the log on
     // disk.
-    let cursor = WatchCursor::from_bytes(&kept).unwrap();
+    let cursor = WatchCursor::from_bytes(&saved_cursor).unwrap();
     let mut again = client.watch("shop").from_cursor(cursor).await.unwrap();
-    let mut told = Vec::new();
-    read_until(&mut again, &mut told, |told| told.len() >= 32).await;
+    let mut events = Vec::new();
+    read_until(&mut again, &mut events, |events| events.len() >= 32).await;
     let mut later: Vec<String> = expected(5).into_iter().filter(|name| !name.starts_with("r0")).collect();
     later.sort_unstable();
-    assert_eq!(names(&told), later);
+    assert_eq!(names(&events), later);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_feed_goes_on_while_partitions_move_to_a_new_node() {
+async fn feed_continues_during_rebalancing() {
     let data = tempfile::tempdir().unwrap();
-    newcomer::certificates(&data.path().join("tls"));
-    let cluster = Cluster::up_in(data, "eu", 3);
+    extra_node::write_cluster_certificates(&data.path().join("tls"));
+    let cluster = Cluster::start_in(data, "eu", 3);
     let client = cluster.client("eu").await;
     // Create the sessions concurrently, because each one waits for the disks of three nodes.
-    let ids = futures::future::join_all((0..64).map(|_| make(&client, Changes::new()))).await;
+    let ids =
+        futures::future::join_all((0..64).map(|_| create_on_all_replicas(&client, Changes::new()))).await;
     let mut watch = client.watch("shop").await.unwrap();
-    let _newcomer = Newcomer::start(&cluster, "127.0.0.1:23250");
-    let (mut told, mut rounds, mut rounds_after) = (Vec::new(), 0, 0);
+    let _newcomer = ExtraNode::start(&cluster, "127.0.0.1:23250");
+    let mut events = Vec::new();
+    let mut rounds = 0;
+    let mut rounds_after = 0;
     // Keep writing for a few more rounds after the new node starts serving.
     while rounds_after < 4 {
-        rounds_after += usize::from(newcomer::serves(&client).await);
+        rounds_after += usize::from(extra_node::is_extra_node_serving(&client).await);
         for id in &ids {
             let changes = Changes::new().set(format!("r{}", rounds % 50), format!("{rounds}"));
             client.update("shop", id, changes).await.unwrap();
         }
         rounds += 1;
-        read_until(&mut watch, &mut told, |told| told.len() >= rounds * ids.len()).await;
+        read_until(&mut watch, &mut events, |events| events.len() >= rounds * ids.len()).await;
     }
-    assert_eq!(told.len(), rounds * ids.len());
-    for names in words(&told).values() {
+    assert_eq!(events.len(), rounds * ids.len());
+    for names in summarize_events(&events).values() {
         let expected: Vec<String> = (0..rounds).map(|round| format!("r{}", round % 50)).collect();
         assert_eq!(*names, expected);
     }
 }
 
 /// Kills `node`, writes one attribute to each session, and restarts the node.
-async fn write_around(cluster: &Cluster, client: &Client, ids: &[SessionId], node: &str, round: usize) {
-    cluster.command(&["node", "kill", node]);
+async fn write_round_with_node_down(
+    cluster: &Cluster,
+    client: &Client,
+    ids: &[SessionId],
+    node: &str,
+    round: usize,
+) {
+    cluster.cli_ok(&["node", "kill", node]);
     for (number, id) in ids.iter().enumerate() {
         let name = format!("r{round}-{number}");
         let is_written = || async {
@@ -303,14 +335,14 @@ async fn write_around(cluster: &Cluster, client: &Client, ids: &[SessionId], nod
         };
         eventually("the write is taken", is_written).await;
     }
-    cluster.command(&["node", "restart", node]);
+    cluster.cli_ok(&["node", "restart", node]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_slow_reader_gets_everything_from_the_log() {
-    let cluster = Cluster::up("eu", 1);
+async fn slow_watcher_receives_all_events_from_log() {
+    let cluster = Cluster::start("eu", 1);
     let client = cluster.client("eu").await;
-    let id = make(&client, Changes::new()).await;
+    let id = create_on_all_replicas(&client, Changes::new()).await;
     let mut watch = client.watch("shop").include_values().await.unwrap();
     // Write far more data than the flow-control windows and buffers between the node and the client can hold.
     let writes = 200;
@@ -318,9 +350,9 @@ async fn a_slow_reader_gets_everything_from_the_log() {
         let changes = Changes::new().set("n", format!("{number:05}{}", "x".repeat(40_000)));
         client.update("shop", &id, changes).await.unwrap();
     }
-    let mut told = Vec::new();
-    read_until(&mut watch, &mut told, |told| told.len() >= writes).await;
-    let numbers: Vec<usize> = told
+    let mut events = Vec::new();
+    read_until(&mut watch, &mut events, |events| events.len() >= writes).await;
+    let numbers: Vec<usize> = events
         .iter()
         .map(|event| match &event.kind {
             WatchKind::Changed(changed) => {
@@ -333,8 +365,8 @@ async fn a_slow_reader_gets_everything_from_the_log() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_feed_that_makes_no_sense_gets_a_clear_error() {
-    let cluster = Cluster::up("eu,us,ap", 1);
+async fn invalid_watch_request_returns_clear_error() {
+    let cluster = Cluster::start("eu,us,ap", 1);
     let client = cluster.client("eu").await;
     let channel = cluster.channel("eu").await;
     let mut feeds = FeedServiceClient::new(channel);
@@ -378,31 +410,33 @@ async fn a_feed_that_makes_no_sense_gets_a_clear_error() {
     let mut watch = client.watch("shop").session(&foreign).await.unwrap();
     client.update("other", &foreign, Changes::new().set("a", "b")).await.unwrap();
     let unknown = SessionId::new(&"A".repeat(43));
-    let mut of_unknown = client.watch("shop").session(&unknown).await.unwrap();
-    let mut all = client.watch("other").await.unwrap();
+    let mut unknown_watch = client.watch("shop").session(&unknown).await.unwrap();
+    let mut namespace_watch = client.watch("other").await.unwrap();
     client.revoke("other", &foreign, "logout").await.unwrap();
-    read_until(&mut all, &mut Vec::new(), |told| !told.is_empty()).await;
-    let nothing = std::time::Duration::from_millis(200);
-    assert!(tokio::time::timeout(nothing, watch.next()).await.is_err());
-    assert!(tokio::time::timeout(nothing, of_unknown.next()).await.is_err());
+    read_until(&mut namespace_watch, &mut Vec::new(), |events| !events.is_empty()).await;
+    let quiet_period = std::time::Duration::from_millis(200);
+    assert!(tokio::time::timeout(quiet_period, watch.next()).await.is_err());
+    assert!(tokio::time::timeout(quiet_period, unknown_watch.next()).await.is_err());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_raced_is_explained_from_any_region() {
-    let cluster = Cluster::up("eu,us,ap", 1);
-    let (eu, us, ap) = (cluster.client("eu").await, cluster.client("us").await, cluster.client("ap").await);
+async fn explain_reports_concurrent_writes_in_every_region() {
+    let cluster = Cluster::start("eu,us,ap", 1);
+    let eu = cluster.client("eu").await;
+    let us = cluster.client("us").await;
+    let ap = cluster.client("ap").await;
     let created = eu.create("shop").changes(Changes::new().set("cart", "0").add("n", 1)).await.unwrap();
     us.get("shop", &created.id).after(&created.token).await.unwrap();
     cluster.isolate("eu");
     eu.update("shop", &created.id, Changes::new().remove("cart")).await.unwrap();
     us.update("shop", &created.id, Changes::new().set("cart", "1 apple").add("n", 2)).await.unwrap();
-    let cut_off = eu.explain("shop", &created.id).await.unwrap();
-    let of = |explained: &pb::ExplainResponse, region: &str| {
+    let during_partition = eu.explain("shop", &created.id).await.unwrap();
+    let comparison_in = |explained: &pb::ExplainResponse, region: &str| {
         explained.replicas.iter().find(|replica| replica.region == region).unwrap().comparison()
     };
-    assert_eq!(of(&cut_off, "eu"), pb::Comparison::Equal);
+    assert_eq!(comparison_in(&during_partition, "eu"), pb::Comparison::Equal);
     for region in ["us", "ap"] {
-        assert_ne!(of(&cut_off, region), pb::Comparison::Equal);
+        assert_ne!(comparison_in(&during_partition, region), pb::Comparison::Equal);
     }
     cluster.heal();
     eventually("digests agree", || async { cluster.digests_agree() }).await;
@@ -424,22 +458,24 @@ async fn what_raced_is_explained_from_any_region() {
         let added = explained.writes.iter().filter(|write| write.name == "n");
         let added: BTreeSet<_> =
             added.map(|write| (write.region.as_str(), write.seq > 0, write.amount)).collect();
-        let in_all = [("eu", false, Some(1)), ("us", false, Some(2))];
-        let alone = [("eu", true, Some(1)), ("us", true, Some(2))];
-        assert_eq!(added, in_all.into_iter().chain(alone).collect());
+        let totals = [("eu", false, Some(1)), ("us", false, Some(2))];
+        let individual_writes = [("eu", true, Some(1)), ("us", true, Some(2))];
+        assert_eq!(added, totals.into_iter().chain(individual_writes).collect());
     }
     eu.update("shop", &created.id, Changes::new().set("cart", "2 apples")).await.unwrap();
     let explained = eu.explain("shop", &created.id).await.unwrap();
     let cart = explained.writes.iter().filter(|write| write.name == "cart");
     let verdicts: Vec<_> = cart.map(|write| (write.region.as_str(), write.verdict())).collect();
     // The writes are listed oldest first: the initial value, the two concurrent writes, and the latest write.
-    let (first, raced, last) = (&verdicts[..1], &verdicts[1..3], &verdicts[3..]);
+    let first = &verdicts[..1];
+    let raced = &verdicts[1..3];
+    let last = &verdicts[3..];
     assert_eq!((first, last), (&[("eu", pb::Verdict::Replaced)][..], &[("eu", pb::Verdict::Holds)][..]));
     assert!(
         raced.contains(&("eu", pb::Verdict::LostRemoval)) && raced.contains(&("us", pb::Verdict::Replaced))
     );
 
-    let ada = make(&eu, Changes::new().auth(Auth::new("ada"))).await;
+    let ada = create_on_all_replicas(&eu, Changes::new().auth(Auth::new("ada"))).await;
     eu.end_all_sessions("shop", "ada").await.unwrap();
     eventually("the logout is explained in the other region", || async {
         let explained = us.explain("shop", &ada).await.unwrap();
@@ -456,27 +492,29 @@ async fn what_raced_is_explained_from_any_region() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_command_line_watches_archives_and_explains() {
-    let cluster = Cluster::up("eu", 1);
+async fn cli_watches_archives_and_explains() {
+    let cluster = Cluster::start("eu", 1);
     let client = cluster.client("eu").await;
     let dir = tempfile::tempdir().unwrap();
-    let (archive, cursor) = (dir.path().join("ended"), dir.path().join("watch.cursor"));
+    let archive = dir.path().join("ended");
+    let cursor = dir.path().join("watch.cursor");
     let text = |path: &std::path::Path| path.to_str().unwrap().to_owned();
-    let (archive_dir, cursor_file) = (text(&archive), text(&cursor));
+    let archive_dir = text(&archive);
+    let cursor_file = text(&cursor);
     let archiving = ["archive", "shop", "--dir", &archive_dir, "--file-bytes-max", "1B", "--count", "1"];
     let watching = ["watch", "shop", "--values", "--cursor", &cursor_file, "--count", "1"];
     let revoke = async |name: &str| {
-        let id = make(&client, Changes::new().set("name", name)).await;
+        let id = create_on_all_replicas(&client, Changes::new().set("name", name)).await;
         client.revoke("shop", &id, "logout").await.unwrap();
         id
     };
 
     std::thread::scope(|threads| {
-        let archived = threads.spawn(|| cluster.sojourn(&archiving));
-        let watched = threads.spawn(|| cluster.sojourn(&watching));
+        let archived = threads.spawn(|| cluster.cli(&archiving));
+        let watched = threads.spawn(|| cluster.cli(&watching));
         let started = std::time::Instant::now();
         while !(archive.join("cursor").exists() && cursor.exists()) {
-            assert!(started.elapsed() < PATIENCE, "neither begins");
+            assert!(started.elapsed() < WAIT_TIMEOUT, "neither begins");
             std::thread::yield_now();
         }
         tokio::task::block_in_place(|| {
@@ -491,7 +529,7 @@ async fn the_command_line_watches_archives_and_explains() {
 
     // Revoke a session while no archiver is running. The next run must resume from its cursor and archive it.
     let id = revoke("second").await;
-    assert!(cluster.sojourn(&archiving).status.success());
+    assert!(cluster.cli(&archiving).status.success());
     let mut names = Vec::new();
     for number in 1..=2 {
         let file = std::fs::read_to_string(archive.join(format!("ended-{number:06}.jsonl"))).unwrap();
@@ -501,10 +539,10 @@ async fn the_command_line_watches_archives_and_explains() {
     }
     assert_eq!(names, ["first", "second"]);
 
-    let explained = cluster.text(&["explain", "shop", id.reveal()]);
+    let explained = cluster.cli_output(&["explain", "shop", id.reveal()]);
     assert!(explained.contains("WRITE_KIND_REVOKE") && !explained.contains("second"), "{explained}");
     assert!(!explained.contains(id.reveal()));
     std::fs::write(&cursor, "junk").unwrap();
-    let refused = cluster.sojourn(&watching);
-    assert_eq!(refused.status.code(), Some(2));
+    let rejected = cluster.cli(&watching);
+    assert_eq!(rejected.status.code(), Some(2));
 }

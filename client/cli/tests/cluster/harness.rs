@@ -10,13 +10,13 @@ use std::time::{Duration, Instant};
 use sojourn_client::{Client, ClientConfig, TlsConfig};
 use tonic::transport::Channel;
 
-use crate::raw;
+use crate::raw_grpc;
 
 /// How long a test waits for a condition before it fails.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The number of trailing lines of each node's log that a failed test prints.
-const LOG_LINES: usize = 60;
+const LOG_TAIL_LINES: usize = 60;
 
 /// The maximum number of nodes in a test cluster, and thus the number of ports that each cluster reserves.
 const NODES_MAX: u16 = 10;
@@ -25,11 +25,11 @@ const NODES_MAX: u16 = 10;
 ///
 /// The range lies below the system's ephemeral ports. It lies above the ports that commands such as `sojourn
 /// bench` pick for their own clusters, which other tests start concurrently.
-static BASE_PORT: AtomicU16 = AtomicU16::new(30_100);
+static NEXT_BASE_PORT: AtomicU16 = AtomicU16::new(30_100);
 
 /// A local cluster of real node processes, which is stopped when dropped.
 pub(crate) struct Cluster {
-    pub(crate) data: tempfile::TempDir,
+    pub(crate) data_dir: tempfile::TempDir,
     /// The contents of the `cluster.json` file that `sojourn up` writes.
     pub(crate) state: serde_json::Value,
     /// The `sojourn up` process.
@@ -38,39 +38,40 @@ pub(crate) struct Cluster {
 
 impl Cluster {
     /// Starts `nodes` nodes in each of `regions` and waits until all are ready.
-    pub(crate) fn up(regions: &str, nodes: u16) -> Self {
-        Self::up_in(tempfile::tempdir().unwrap(), regions, nodes)
+    pub(crate) fn start(regions: &str, nodes: u16) -> Self {
+        Self::start_in(tempfile::tempdir().unwrap(), regions, nodes)
     }
 
     /// Starts a cluster in the given data directory, which may already contain certificates.
-    pub(crate) fn up_in(data: tempfile::TempDir, regions: &str, nodes: u16) -> Self {
-        Self::up_with(data, regions, nodes, "0ms")
+    pub(crate) fn start_in(data: tempfile::TempDir, regions: &str, nodes: u16) -> Self {
+        Self::start_with_options(data, regions, nodes, "0ms")
     }
 
     /// Starts a cluster with an emulated one-way latency between regions, such as `40ms`.
-    pub(crate) fn up_apart(regions: &str, nodes: u16, wan: &str) -> Self {
-        Self::up_with(tempfile::tempdir().unwrap(), regions, nodes, wan)
+    pub(crate) fn start_with_latency(regions: &str, nodes: u16, latency: &str) -> Self {
+        Self::start_with_options(tempfile::tempdir().unwrap(), regions, nodes, latency)
     }
 
-    fn up_with(data: tempfile::TempDir, regions: &str, nodes: u16, wan: &str) -> Self {
-        let (nodes, base_port) =
-            (nodes.to_string(), BASE_PORT.fetch_add(NODES_MAX, Ordering::Relaxed).to_string());
-        let shape = ["--regions", regions, "--nodes", &nodes, "--base-port", &base_port, "--wan", wan];
-        let supervisor = start(data.path(), &shape);
-        let mut cluster = Self { data, state: serde_json::Value::Null, supervisor };
+    fn start_with_options(data_dir: tempfile::TempDir, regions: &str, nodes: u16, latency: &str) -> Self {
+        let nodes = nodes.to_string();
+        let base_port = NEXT_BASE_PORT.fetch_add(NODES_MAX, Ordering::Relaxed).to_string();
+        let arguments =
+            ["--regions", regions, "--nodes", &nodes, "--base-port", &base_port, "--wan", latency];
+        let supervisor = spawn_supervisor(data_dir.path(), &arguments);
+        let mut cluster = Self { data_dir, state: serde_json::Value::Null, supervisor };
         cluster.await_ready();
         cluster
     }
 
     /// Gracefully stops all processes, and starts them again with the same data.
-    pub(crate) fn stop_and_start(&mut self) {
+    pub(crate) fn restart(&mut self) {
         self.stop();
-        self.supervisor = start(self.data.path(), &[]);
+        self.supervisor = spawn_supervisor(self.data_dir.path(), &[]);
         self.await_ready();
     }
 
     /// Kills `sojourn up` without a graceful shutdown, as closing its terminal would.
-    pub(crate) fn kill(&mut self) {
+    pub(crate) fn kill_supervisor(&mut self) {
         self.supervisor.kill().unwrap();
         self.supervisor.wait().unwrap();
     }
@@ -91,9 +92,9 @@ impl Cluster {
     /// This writes to stderr directly. The test runner would capture `eprintln!` output for its summary,
     /// where the logs would bury the cause of the failure.
     fn print_logs(&self) {
-        for entry in std::fs::read_dir(self.data.path().join("logs")).into_iter().flatten().flatten() {
+        for entry in std::fs::read_dir(self.data_dir.path().join("logs")).into_iter().flatten().flatten() {
             let log = std::fs::read_to_string(entry.path()).unwrap_or_default();
-            let first = log.lines().count().saturating_sub(LOG_LINES);
+            let first = log.lines().count().saturating_sub(LOG_TAIL_LINES);
             let lines: String = log.split_inclusive('\n').skip(first).collect();
             let _ = write!(std::io::stderr(), "== {}\n{lines}", entry.file_name().to_string_lossy());
         }
@@ -109,20 +110,24 @@ impl Cluster {
                 self.state = state;
                 return;
             }
-            assert!(started.elapsed() < PATIENCE, "the cluster is not ready: {}", self.text(&["status"]));
+            assert!(
+                started.elapsed() < WAIT_TIMEOUT,
+                "the cluster is not ready: {}",
+                self.cli_output(&["status"])
+            );
         }
     }
 
     fn ready_state(&self) -> Option<serde_json::Value> {
         // Wait until `sojourn up` itself has seen all nodes ready. It aborts if a test kills a node before
         // then.
-        if !std::fs::read_to_string(self.data.path().join("up.log")).ok()?.contains("The cluster is up") {
+        if !std::fs::read_to_string(self.data_dir.path().join("up.log")).ok()?.contains("The cluster is up") {
             return None;
         }
         let state: serde_json::Value =
-            serde_json::from_str(&std::fs::read_to_string(self.data.path().join("cluster.json")).ok()?)
+            serde_json::from_str(&std::fs::read_to_string(self.data_dir.path().join("cluster.json")).ok()?)
                 .ok()?;
-        let status: serde_json::Value = serde_json::from_slice(&self.sojourn(&["status"]).stdout).ok()?;
+        let status: serde_json::Value = serde_json::from_slice(&self.cli(&["status"]).stdout).ok()?;
         let nodes = status["nodes"].as_array()?;
         let all_ready =
             nodes.len() == state["nodes"].as_array()?.len() && nodes.iter().all(|n| n["ready"] == true);
@@ -130,54 +135,54 @@ impl Cluster {
     }
 
     /// Runs the CLI against this cluster with JSON output.
-    pub(crate) fn sojourn(&self, arguments: &[&str]) -> Output {
-        self.run(arguments, "json")
+    pub(crate) fn cli(&self, arguments: &[&str]) -> Output {
+        self.cli_with_format(arguments, "json")
     }
 
     /// Runs the CLI with human-readable output, and returns its stdout followed by its stderr.
-    pub(crate) fn shown(&self, arguments: &[&str]) -> String {
-        let output = self.run(arguments, "human");
+    pub(crate) fn cli_human_output(&self, arguments: &[&str]) -> String {
+        let output = self.cli_with_format(arguments, "human");
         [output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).unwrap()).concat()
     }
 
-    fn run(&self, arguments: &[&str], format: &str) -> Output {
+    fn cli_with_format(&self, arguments: &[&str], format: &str) -> Output {
         Command::new(env!("CARGO_BIN_EXE_sojourn"))
             .args(arguments)
             .args(["--output", format, "--data"])
-            .arg(self.data.path())
+            .arg(self.data_dir.path())
             .output()
             .unwrap()
     }
 
     /// Runs the CLI with JSON output, and returns its stdout followed by its stderr.
-    pub(crate) fn text(&self, arguments: &[&str]) -> String {
-        let output = self.sojourn(arguments);
+    pub(crate) fn cli_output(&self, arguments: &[&str]) -> String {
+        let output = self.cli(arguments);
         format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr))
     }
 
     /// Runs the CLI and asserts that it succeeds.
-    pub(crate) fn command(&self, arguments: &[&str]) {
-        let output = self.sojourn(arguments);
+    pub(crate) fn cli_ok(&self, arguments: &[&str]) {
+        let output = self.cli(arguments);
         assert!(output.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
     }
 
     /// Creates a network partition between `region` and all other regions.
     pub(crate) fn isolate(&self, region: &str) {
-        self.command(&["link", "isolate", region]);
+        self.cli_ok(&["link", "isolate", region]);
     }
 
     /// Heals all network partitions.
     pub(crate) fn heal(&self) {
-        self.command(&["link", "heal", "--all"]);
+        self.cli_ok(&["link", "heal", "--all"]);
     }
 
     /// Returns whether the replicas of every partition have identical state.
     pub(crate) fn digests_agree(&self) -> bool {
-        self.sojourn(&["status", "--digests"]).status.success()
+        self.cli(&["status", "--digests"]).status.success()
     }
 
     pub(crate) fn tls_dir(&self) -> PathBuf {
-        self.data.path().join("tls")
+        self.data_dir.path().join("tls")
     }
 
     pub(crate) fn cluster_id(&self) -> String {
@@ -186,27 +191,27 @@ impl Cluster {
 
     pub(crate) fn addresses(&self, region: &str) -> Vec<String> {
         let nodes = self.state["nodes"].as_array().unwrap();
-        let of_region = nodes.iter().filter(|node| node["region"] == region);
-        of_region.map(|node| node["address"].as_str().unwrap().to_owned()).collect()
+        let region_nodes = nodes.iter().filter(|node| node["region"] == region);
+        region_nodes.map(|node| node["address"].as_str().unwrap().to_owned()).collect()
     }
 
-    pub(crate) fn tls(&self) -> TlsConfig {
+    pub(crate) fn tls_config(&self) -> TlsConfig {
         let file = |key: &str| PathBuf::from(self.state[key].as_str().unwrap());
         TlsConfig::from_files(&file("ca_file"), &file("cert_file"), &file("key_file")).unwrap()
     }
 
     /// Opens a raw gRPC channel to the first node of `region`. Unlike a client, the channel never fails over.
     pub(crate) async fn channel(&self, region: &str) -> Channel {
-        raw::channel(&self.addresses(region)[0], &self.tls_dir(), "client").await.unwrap()
+        raw_grpc::connect_channel(&self.addresses(region)[0], &self.tls_dir(), "client").await.unwrap()
     }
 
     /// Connects a client whose local region is `region`.
     pub(crate) async fn client(&self, region: &str) -> Client {
-        Client::connect(self.config(region)).await.unwrap()
+        Client::connect(self.client_config(region)).await.unwrap()
     }
 
-    pub(crate) fn config(&self, region: &str) -> ClientConfig {
-        ClientConfig::new(self.addresses(region), self.cluster_id(), self.tls()).region(region)
+    pub(crate) fn client_config(&self, region: &str) -> ClientConfig {
+        ClientConfig::new(self.addresses(region), self.cluster_id(), self.tls_config()).region(region)
     }
 }
 
@@ -219,7 +224,7 @@ impl Drop for Cluster {
     }
 }
 
-fn start(data: &Path, arguments: &[&str]) -> Child {
+fn spawn_supervisor(data: &Path, arguments: &[&str]) -> Child {
     Command::new(env!("CARGO_BIN_EXE_sojourn"))
         .arg("up")
         .args(arguments)
@@ -233,10 +238,13 @@ fn start(data: &Path, arguments: &[&str]) -> Child {
 }
 
 /// Polls until `condition` is true. Panics with `description` after `WAIT_TIMEOUT`.
-pub(crate) async fn eventually<F: Future<Output = bool>>(what: &str, mut holds: impl FnMut() -> F) {
+pub(crate) async fn eventually<F: Future<Output = bool>>(
+    description: &str,
+    mut condition: impl FnMut() -> F,
+) {
     let started = Instant::now();
-    while !holds().await {
-        assert!(started.elapsed() < PATIENCE, "not within {PATIENCE:?}: {what}");
+    while !condition().await {
+        assert!(started.elapsed() < WAIT_TIMEOUT, "not within {WAIT_TIMEOUT:?}: {description}");
         tokio::task::yield_now().await;
     }
 }
@@ -245,7 +253,7 @@ pub(crate) async fn eventually<F: Future<Output = bool>>(what: &str, mut holds: 
 ///
 /// A node reports ready before that. Until then, a request that needs other replicas may fail, because the
 /// node does not wait for a disconnected replica.
-pub(crate) async fn await_links(client: &Client, addresses: &[String]) {
+pub(crate) async fn await_peer_connections(client: &Client, addresses: &[String]) {
     for address in addresses {
         eventually("the nodes are linked", || async {
             let status = client.status(address, false).await;

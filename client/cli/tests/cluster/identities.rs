@@ -12,11 +12,11 @@ use sojourn_proto::session::v1::GetRequest;
 use sojourn_proto::session::v1::session_service_client::SessionServiceClient;
 
 use crate::harness::Cluster;
-use crate::raw;
+use crate::raw_grpc;
 
 /// Writes a certificate to `{file}.pem` and its key to `{file}.key`, with `uri` as a subject alternative
 /// name.
-pub(crate) fn write(
+pub(crate) fn write_certificate(
     dir: &Path,
     file: &str,
     uri: &str,
@@ -31,44 +31,50 @@ pub(crate) fn write(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_wrong_certificate_is_refused() {
-    let cluster = Cluster::up("eu", 1);
-    let (address, tls) = (&cluster.addresses("eu")[0], cluster.tls_dir());
+async fn rejects_untrusted_certificate_and_client_access_to_replication() {
+    let cluster = Cluster::start("eu", 1);
+    let address = &cluster.addresses("eu")[0];
+    let tls = cluster.tls_dir();
     let get = GetRequest { namespace: "shop".into(), session_id: "A".repeat(43), ..Default::default() };
 
-    let own = format!("sojourn://{}/client/app", cluster.cluster_id());
-    write(&tls, "stranger", &own, |params, key| params.self_signed(key).unwrap().pem());
-    if let Ok(channel) = raw::channel(address, &tls, "stranger").await {
+    let client_uri = format!("sojourn://{}/client/app", cluster.cluster_id());
+    write_certificate(&tls, "stranger", &client_uri, |params, key| params.self_signed(key).unwrap().pem());
+    if let Ok(channel) = raw_grpc::connect_channel(address, &tls, "stranger").await {
         SessionServiceClient::new(channel).get(get).await.expect_err("an unknown authority was trusted");
     }
 
-    let channel = raw::channel(address, &tls, "client").await.unwrap();
+    let channel = raw_grpc::connect_channel(address, &tls, "client").await.unwrap();
     let status = ReplicationServiceClient::new(channel).fetch(FetchRequest::default()).await.unwrap_err();
     assert_eq!(status.code(), tonic::Code::PermissionDenied, "a client reached replication: {status}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_client_of_another_cluster_is_told_so() {
-    let cluster = Cluster::up("eu", 1);
-    let tls: TlsConfig = cluster.tls();
+async fn client_with_wrong_cluster_id_fails_to_connect() {
+    let cluster = Cluster::start("eu", 1);
+    let tls: TlsConfig = cluster.tls_config();
     let config = ClientConfig::new(cluster.addresses("eu"), "another-cluster", tls).region("eu");
     let error = Client::connect(config).await.expect_err("connected to the wrong cluster");
     assert!(!error.to_string().is_empty());
 }
 
 /// Runs a node with an edited copy of the configuration of `eu-1`, and waits for it to exit.
-fn run_node(cluster: &Cluster, name: &str, listen: &str, edit: impl FnOnce(String) -> String) -> Output {
-    wait_for_end(&node_config(cluster, name, listen, edit))
+fn run_joining_node(
+    cluster: &Cluster,
+    name: &str,
+    listen: &str,
+    edit: impl FnOnce(String) -> String,
+) -> Output {
+    run_node_until_exit(&write_joining_node_config(cluster, name, listen, edit))
 }
 
 /// Writes the configuration for a joining node, as an edited copy of that of `eu-1`, and returns its path.
-pub(crate) fn node_config(
+pub(crate) fn write_joining_node_config(
     cluster: &Cluster,
     name: &str,
     listen: &str,
     edit: impl FnOnce(String) -> String,
 ) -> PathBuf {
-    let dir = cluster.data.path().join("intruder");
+    let dir = cluster.data_dir.path().join("intruder");
     std::fs::create_dir_all(&dir).unwrap();
     let original = std::fs::read_to_string(config_file(cluster, "eu-1")).unwrap();
     let mut config: toml::Table = toml::from_str(&original).unwrap();
@@ -85,10 +91,10 @@ pub(crate) fn node_config(
 }
 
 pub(crate) fn config_file(cluster: &Cluster, node: &str) -> PathBuf {
-    cluster.data.path().join("config").join(format!("{node}.toml"))
+    cluster.data_dir.path().join("config").join(format!("{node}.toml"))
 }
 
-pub(crate) fn sojournd(config: &Path) -> Command {
+pub(crate) fn sojournd_command(config: &Path) -> Command {
     use std::os::unix::process::CommandExt;
     let mut command = Command::new(env!("CARGO_BIN_EXE_sojourn"));
     command.arg0("sojournd").arg("--config").arg(config);
@@ -97,8 +103,8 @@ pub(crate) fn sojournd(config: &Path) -> Command {
 }
 
 /// Runs a node until it exits. Kills the node and panics if it is still running after 40 seconds.
-pub(crate) fn wait_for_end(config: &Path) -> Output {
-    let mut child = sojournd(config).spawn().unwrap();
+pub(crate) fn run_node_until_exit(config: &Path) -> Output {
+    let mut child = sojournd_command(config).spawn().unwrap();
     let started = Instant::now();
     while child.try_wait().unwrap().is_none() {
         if started.elapsed() > Duration::from_secs(40) {
@@ -111,28 +117,29 @@ pub(crate) fn wait_for_end(config: &Path) -> Output {
     child.wait_with_output().unwrap()
 }
 
-pub(crate) fn said(output: &Output) -> String {
+pub(crate) fn combined_output(output: &Output) -> String {
     format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr))
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_name_that_is_taken_is_refused() {
-    let cluster = Cluster::up("eu", 1);
-    let output = run_node(&cluster, "eu-1", "127.0.0.1:21950", |config| config);
+async fn rejects_join_with_duplicate_node_name() {
+    let cluster = Cluster::start("eu", 1);
+    let output = run_joining_node(&cluster, "eu-1", "127.0.0.1:21950", |config| config);
     assert!(!output.status.success());
-    assert!(said(&output).contains("eu-1"), "{}", said(&output));
+    assert!(combined_output(&output).contains("eu-1"), "{}", combined_output(&output));
     let members = cluster.client("eu").await.members().await.unwrap().members;
     assert_eq!(members.len(), 1);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_of_another_cluster_is_refused() {
-    let cluster = Cluster::up("eu", 1);
-    let own = cluster.cluster_id();
-    let output =
-        run_node(&cluster, "eu-9", "127.0.0.1:22050", |config| config.replace(&own, "another-cluster"));
+async fn rejects_join_from_another_cluster() {
+    let cluster = Cluster::start("eu", 1);
+    let cluster_id = cluster.cluster_id();
+    let output = run_joining_node(&cluster, "eu-9", "127.0.0.1:22050", |config| {
+        config.replace(&cluster_id, "another-cluster")
+    });
     assert!(!output.status.success());
-    assert!(said(&output).contains("another-cluster"), "{}", said(&output));
+    assert!(combined_output(&output).contains("another-cluster"), "{}", combined_output(&output));
     let members = cluster.client("eu").await.members().await.unwrap().members;
     assert_eq!(members.len(), 1);
 }

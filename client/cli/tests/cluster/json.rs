@@ -7,15 +7,15 @@ use std::collections::BTreeMap;
 
 use sojourn_client::{Changes, Client, Error, ReadCacheConfig, SessionId, Value};
 
-use crate::harness::{Cluster, PATIENCE};
+use crate::harness::{Cluster, WAIT_TIMEOUT};
 
 /// JSON texts by attribute name.
-type Documents = BTreeMap<String, String>;
+type JsonDocuments = BTreeMap<String, String>;
 
 /// Returns JSON documents that `serde_json` fails to parse.
-fn unreadable() -> Documents {
+fn unparsable_documents() -> JsonDocuments {
     let nested = |levels: usize| format!("{}{}", "[".repeat(levels), "]".repeat(levels));
-    named([
+    documents_from_pairs([
         ("half-a-pair", r#""\ud83d""#.to_owned()),
         ("half-a-pair-inside", r#"{"name":"Ad\ud83d","age":36}"#.to_owned()),
         ("half-a-pair-as-key", r#"{"\udead":1}"#.to_owned()),
@@ -29,8 +29,8 @@ fn unreadable() -> Documents {
 }
 
 /// Returns JSON documents whose text changes when `serde_json` parses and serializes them.
-fn lossy() -> Documents {
-    named([
+fn lossy_documents() -> JsonDocuments {
+    documents_from_pairs([
         ("beyond-u64", "12345678901234567890123".to_owned()),
         ("below-i64", "-9223372036854775809".to_owned()),
         ("more-digits-than-f64", "0.1000000000000000055511151231257827".to_owned()),
@@ -44,31 +44,31 @@ fn lossy() -> Documents {
     ])
 }
 
-fn named<const N: usize>(documents: [(&str, String); N]) -> Documents {
+fn documents_from_pairs<const N: usize>(documents: [(&str, String); N]) -> JsonDocuments {
     documents.into_iter().map(|(name, text)| (name.to_owned(), text)).collect()
 }
 
-fn all() -> Documents {
-    unreadable().into_iter().chain(lossy()).collect()
+fn all_documents() -> JsonDocuments {
+    unparsable_documents().into_iter().chain(lossy_documents()).collect()
 }
 
 /// Returns the expected documents after those at even positions are removed, and the rest are set to `"new"`.
-fn replaced(documents: &Documents) -> Documents {
+fn expected_after_edits(documents: &JsonDocuments) -> JsonDocuments {
     documents.keys().skip(1).step_by(2).map(|name| (name.clone(), r#""new""#.to_owned())).collect()
 }
 
-async fn client(cluster: &Cluster) -> Client {
-    Client::connect(cluster.config("eu").read_cache(ReadCacheConfig::new(1_000))).await.unwrap()
+async fn connect_caching_client(cluster: &Cluster) -> Client {
+    Client::connect(cluster.client_config("eu").read_cache(ReadCacheConfig::new(1_000))).await.unwrap()
 }
 
 /// Writes the documents verbatim as JSON attributes, as an application in another language would.
-async fn write(client: &Client, id: &SessionId, documents: &Documents) {
+async fn write_documents(client: &Client, id: &SessionId, documents: &JsonDocuments) {
     let set = |changes: Changes, (name, text): (&String, &String)| changes.set(name, Value::json(text));
     client.update("shop", id, documents.iter().fold(Changes::new(), set)).await.unwrap();
 }
 
 /// Returns the session's JSON attributes, except those that the test applications write themselves.
-async fn held(client: &Client, id: &SessionId) -> Documents {
+async fn stored_documents(client: &Client, id: &SessionId) -> JsonDocuments {
     let attributes = client.get("shop", id).await.unwrap().session.attributes;
     let json = attributes.into_iter().filter_map(|(name, value)| match value {
         Value::Json(text) if !["user", "visits", "theme", "city"].contains(&name.as_str()) => {
@@ -88,69 +88,76 @@ mod framework {
 
     use super::*;
 
-    struct Application {
+    struct TowerApp {
         client: Client,
         store: Arc<SojournStore>,
     }
 
-    impl Application {
+    impl TowerApp {
         fn new(client: &Client) -> Self {
             Self { client: client.clone(), store: Arc::new(SojournStore::new(client.clone(), "shop")) }
         }
 
-        fn request(&self, id: Option<Id>) -> Session {
+        fn session_for_request(&self, id: Option<Id>) -> Session {
             Session::new(id, self.store.clone(), None)
         }
 
         /// Creates a session, and then writes `documents` to it as another application would.
-        async fn shared(&self, documents: &Documents) -> Option<Id> {
-            let session = self.request(None);
+        async fn create_shared_session(&self, documents: &JsonDocuments) -> Option<Id> {
+            let session = self.session_for_request(None);
             session.insert("user", "ada").await.unwrap();
             session.save().await.unwrap();
-            write(&self.client, &id_of(&session), documents).await;
+            write_documents(&self.client, &sojourn_session_id(&session), documents).await;
             session.id()
         }
     }
 
-    fn id_of(session: &Session) -> SessionId {
+    fn sojourn_session_id(session: &Session) -> SessionId {
         SessionId::from(session.id().unwrap().to_string())
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn a_session_is_read_around_them_and_they_can_be_replaced() {
-        let cluster = Cluster::up("eu", 1);
-        let application = Application::new(&client(&cluster).await);
-        let id = application.shared(&all()).await;
-        let session = application.request(id);
+    async fn loads_session_with_unparsable_json_and_can_replace_it() {
+        let cluster = Cluster::start("eu", 1);
+        let application = TowerApp::new(&connect_caching_client(&cluster).await);
+        let id = application.create_shared_session(&all_documents()).await;
+        let session = application.session_for_request(id);
         assert_eq!(session.get::<String>("user").await.unwrap().as_deref(), Some("ada"));
-        for (name, text) in unreadable() {
+        for (name, text) in unparsable_documents() {
             assert_eq!(session.get::<String>(&name).await.unwrap(), Some(text), "{name} reads as text");
             assert!(session.get::<Vec<u32>>(&name).await.is_err(), "{name} is nothing else");
         }
         session.insert("visits", 1).await.unwrap();
         session.save().await.unwrap();
-        assert_eq!(held(&application.client, &id_of(&session)).await, all(), "after a save");
+        assert_eq!(
+            stored_documents(&application.client, &sojourn_session_id(&session)).await,
+            all_documents(),
+            "after a save"
+        );
 
-        let session = application.request(id);
-        for (number, name) in all().keys().enumerate() {
+        let session = application.session_for_request(id);
+        for (number, name) in all_documents().keys().enumerate() {
             match number % 2 {
                 0 => drop(session.remove_value(name).await.unwrap()),
                 _ => session.insert(name, "new").await.unwrap(),
             }
         }
         session.save().await.unwrap();
-        assert_eq!(held(&application.client, &id_of(&session)).await, replaced(&all()));
+        assert_eq!(
+            stored_documents(&application.client, &sojourn_session_id(&session)).await,
+            expected_after_edits(&all_documents())
+        );
 
         // The store reserves this attribute name for its own use in the `tower-sessions` record.
-        let reserved = named([("sojourn.loaded", "1".to_owned())]);
-        write(&application.client, &id_of(&session), &reserved).await;
-        let session = application.request(id);
+        let reserved = documents_from_pairs([("sojourn.loaded", "1".to_owned())]);
+        write_documents(&application.client, &sojourn_session_id(&session), &reserved).await;
+        let session = application.session_for_request(id);
         assert_eq!(session.get::<String>("user").await.unwrap().as_deref(), Some("ada"));
         session.clear().await;
         session.insert("user", "eve").await.unwrap();
         session.save().await.unwrap();
         assert_eq!(
-            held(&application.client, &id_of(&session)).await,
+            stored_documents(&application.client, &sojourn_session_id(&session)).await,
             reserved,
             "it is another application's"
         );
@@ -158,25 +165,33 @@ mod framework {
 
     /// At login, `tower-sessions` cycles the ID by copying everything that it has loaded into a new session.
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn a_log_in_keeps_them_as_they_were() {
-        let cluster = Cluster::up("eu", 1);
-        let application = Application::new(&client(&cluster).await);
-        for documents in [lossy(), all()] {
-            let id = application.shared(&documents).await;
+    async fn cycling_id_preserves_exact_json_text() {
+        let cluster = Cluster::start("eu", 1);
+        let application = TowerApp::new(&connect_caching_client(&cluster).await);
+        for documents in [lossy_documents(), all_documents()] {
+            let id = application.create_shared_session(&documents).await;
             let text = Changes::new().set("text", "dark");
             application.client.update("shop", &id.unwrap().to_string().into(), text).await.unwrap();
 
-            let session = application.request(id);
+            let session = application.session_for_request(id);
             session.cycle_id().await.unwrap();
             session.save().await.unwrap();
-            assert_eq!(held(&application.client, &id_of(&session)).await, documents, "after a log-in");
+            assert_eq!(
+                stored_documents(&application.client, &sojourn_session_id(&session)).await,
+                documents,
+                "after a log-in"
+            );
             session.insert("exponent", "changed").await.unwrap();
             session.cycle_id().await.unwrap();
             session.save().await.unwrap();
             let mut expected = documents;
             expected.insert("exponent".into(), r#""changed""#.into());
-            assert_eq!(held(&application.client, &id_of(&session)).await, expected, "after another one");
-            let copied = application.client.get("shop", &id_of(&session)).await.unwrap().session;
+            assert_eq!(
+                stored_documents(&application.client, &sojourn_session_id(&session)).await,
+                expected,
+                "after another one"
+            );
+            let copied = application.client.get("shop", &sojourn_session_id(&session)).await.unwrap().session;
             assert_eq!(copied.attributes["text"], Value::from("dark"), "text stays text");
         }
     }
@@ -209,10 +224,10 @@ mod web {
         city: String,
     }
 
-    type Answer = Result<String, WebError>;
+    type HandlerResult = Result<String, WebError>;
 
-    fn app(client: &Client) -> Router {
-        let read = async |session: WebSession, Path(name): Path<String>| -> Answer {
+    fn build_json_app(client: &Client) -> Router {
+        let read = async |session: WebSession, Path(name): Path<String>| -> HandlerResult {
             Ok(session.get::<String>(&name).await?.unwrap_or_default())
         };
         let remove = async |session: WebSession, Path(name): Path<String>| session.remove(&name);
@@ -220,7 +235,7 @@ mod web {
         let number = async |session: WebSession, Path((name, number)): Path<(String, u128)>| {
             session.insert(&name, &number)
         };
-        let profile = async |session: WebSession| -> Answer {
+        let profile = async |session: WebSession| -> HandlerResult {
             let profile: Profile = session.data().await?;
             Ok(format!("{}{}", profile.theme, profile.address.city))
         };
@@ -241,56 +256,67 @@ mod web {
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn a_struct_is_read_and_changed_around_them() {
-        let cluster = Cluster::up("eu", 1);
-        let client = client(&cluster).await;
-        let (app, mut browser) = (app(&client), Browser::default());
-        browser.ask(&app, "/theme/dark").await;
-        write(&client, &browser.id(), &all()).await;
-        assert_eq!(browser.ask(&app, "/profile").await.body, "dark");
-        assert_eq!(browser.ask(&app, "/theme/light").await.status, StatusCode::OK);
-        assert_eq!(browser.ask(&app, "/profile").await.body, "light");
-        assert_eq!(held(&client, &browser.id()).await, all(), "after a change");
+    async fn typed_access_leaves_unrelated_json_attributes_intact() {
+        let cluster = Cluster::start("eu", 1);
+        let client = connect_caching_client(&cluster).await;
+        let app = build_json_app(&client);
+        let mut browser = Browser::default();
+        browser.visit(&app, "/theme/dark").await;
+        write_documents(&client, &browser.session_id(), &all_documents()).await;
+        assert_eq!(browser.visit(&app, "/profile").await.body, "dark");
+        assert_eq!(browser.visit(&app, "/theme/light").await.status, StatusCode::OK);
+        assert_eq!(browser.visit(&app, "/profile").await.body, "light");
+        assert_eq!(stored_documents(&client, &browser.session_id()).await, all_documents(), "after a change");
 
-        write(&client, &browser.id(), &named([("cart", "[1e400]".to_owned())])).await;
-        let answer = browser.ask(&app, "/profile").await;
-        assert_eq!(answer.status, StatusCode::INTERNAL_SERVER_ERROR, "a field of the struct");
-        assert_eq!(browser.ask(&app, "/read/theme").await.body, "light", "other attributes are not harmed");
+        write_documents(
+            &client,
+            &browser.session_id(),
+            &documents_from_pairs([("cart", "[1e400]".to_owned())]),
+        )
+        .await;
+        let response = browser.visit(&app, "/profile").await;
+        assert_eq!(response.status, StatusCode::INTERNAL_SERVER_ERROR, "a field of the struct");
+        assert_eq!(browser.visit(&app, "/read/theme").await.body, "light", "other attributes are not harmed");
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn they_can_be_read_as_text_replaced_and_removed() {
-        let cluster = Cluster::up("eu", 1);
-        let client = client(&cluster).await;
-        let (app, mut browser) = (app(&client), Browser::default());
-        browser.ask(&app, "/theme/dark").await;
-        write(&client, &browser.id(), &all()).await;
-        for (name, text) in unreadable() {
-            assert_eq!(browser.ask(&app, &format!("/read/{name}")).await.body, text, "{name}");
+    async fn unparsable_json_can_be_read_as_text_replaced_and_removed() {
+        let cluster = Cluster::start("eu", 1);
+        let client = connect_caching_client(&cluster).await;
+        let app = build_json_app(&client);
+        let mut browser = Browser::default();
+        browser.visit(&app, "/theme/dark").await;
+        write_documents(&client, &browser.session_id(), &all_documents()).await;
+        for (name, text) in unparsable_documents() {
+            assert_eq!(browser.visit(&app, &format!("/read/{name}")).await.body, text, "{name}");
         }
-        assert_eq!(browser.ask(&app, "/login/ada").await.status, StatusCode::OK);
-        assert_eq!(held(&client, &browser.id()).await, all(), "after a log-in");
-        for (number, name) in all().keys().enumerate() {
-            let what = if number % 2 == 0 { "remove" } else { "replace" };
-            assert_eq!(browser.ask(&app, &format!("/{what}/{name}")).await.status, StatusCode::OK);
+        assert_eq!(browser.visit(&app, "/login/ada").await.status, StatusCode::OK);
+        assert_eq!(stored_documents(&client, &browser.session_id()).await, all_documents(), "after a log-in");
+        for (number, name) in all_documents().keys().enumerate() {
+            let action = if number % 2 == 0 { "remove" } else { "replace" };
+            assert_eq!(browser.visit(&app, &format!("/{action}/{name}")).await.status, StatusCode::OK);
         }
-        assert_eq!(held(&client, &browser.id()).await, replaced(&all()));
+        assert_eq!(
+            stored_documents(&client, &browser.session_id()).await,
+            expected_after_edits(&all_documents())
+        );
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn a_number_that_differs_beyond_f64_is_written() {
-        let cluster = Cluster::up("eu", 1);
-        let client = client(&cluster).await;
-        let (app, mut browser) = (app(&client), Browser::default());
+    async fn saves_number_change_beyond_f64_precision() {
+        let cluster = Cluster::start("eu", 1);
+        let client = connect_caching_client(&cluster).await;
+        let app = build_json_app(&client);
+        let mut browser = Browser::default();
         for number in ["12345678901234567890123", "12345678901234567890124"] {
-            browser.ask(&app, &format!("/number/order/{number}")).await;
-            assert_eq!(held(&client, &browser.id()).await["order"], number);
+            browser.visit(&app, &format!("/number/order/{number}")).await;
+            assert_eq!(stored_documents(&client, &browser.session_id()).await["order"], number);
         }
     }
 }
 
 /// Extracts the exact text of each JSON attribute from the CLI's JSON output.
-fn told(attributes: &serde_json::Value) -> Documents {
+fn documents_in_cli_output(attributes: &serde_json::Value) -> JsonDocuments {
     let text = |value: &serde_json::Value| {
         let exact = value["json_text"].as_str().map(str::to_owned);
         exact.unwrap_or_else(|| value["json"].to_string())
@@ -299,54 +325,63 @@ fn told(attributes: &serde_json::Value) -> Documents {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_command_line_shows_and_archives_them_exactly() {
-    let cluster = Cluster::up("eu", 1);
-    let id = client(&cluster).await.create("shop").await.unwrap().id;
+async fn cli_prints_and_archives_exact_json_text() {
+    let cluster = Cluster::start("eu", 1);
+    let id = connect_caching_client(&cluster).await.create("shop").await.unwrap().id;
     let dir = tempfile::tempdir().unwrap();
-    let (archive, cursor) = (dir.path().join("ended"), dir.path().join("watch.cursor"));
+    let archive = dir.path().join("ended");
+    let cursor = dir.path().join("watch.cursor");
     let archiving = ["archive", "shop", "--dir", archive.to_str().unwrap(), "--count", "1"];
     let watching = ["watch", "shop", "--values", "--cursor", cursor.to_str().unwrap(), "--count", "1"];
-    let pairs: Vec<String> = all().iter().map(|(name, text)| format!("{name}={text}")).collect();
+    let pairs: Vec<String> = all_documents().iter().map(|(name, text)| format!("{name}={text}")).collect();
     let mut setting = vec!["session", "set", "--namespace", "shop", id.reveal(), "--json"];
     setting.extend(pairs.iter().map(String::as_str));
     let getting = ["session", "get", "--namespace", "shop", id.reveal()];
     // Assert nothing until the session is revoked. After an earlier panic, `archive` would wait forever.
     let (set, got, watched, archived) = std::thread::scope(|threads| {
-        let archived = threads.spawn(|| cluster.sojourn(&archiving));
-        let watched = threads.spawn(|| cluster.sojourn(&watching));
+        let archived = threads.spawn(|| cluster.cli(&archiving));
+        let watched = threads.spawn(|| cluster.cli(&watching));
         let started = std::time::Instant::now();
         while !(archive.join("cursor").exists() && cursor.exists()) {
-            assert!(started.elapsed() < PATIENCE, "neither begins");
+            assert!(started.elapsed() < WAIT_TIMEOUT, "neither begins");
             std::thread::yield_now();
         }
-        let (set, got) = (cluster.sojourn(&setting), cluster.sojourn(&getting));
-        cluster.command(&["session", "revoke", "--namespace", "shop", id.reveal()]);
+        let set = cluster.cli(&setting);
+        let got = cluster.cli(&getting);
+        cluster.cli_ok(&["session", "revoke", "--namespace", "shop", id.reveal()]);
         (set, got, watched.join().unwrap(), archived.join().unwrap())
     });
     assert!(set.status.success() && archived.status.success());
 
     let json = |text: &[u8]| serde_json::from_slice::<serde_json::Value>(text).unwrap();
     let got = &json(&got.stdout)["session"]["attributes"];
-    assert_eq!(told(got), all(), "session get");
+    assert_eq!(documents_in_cli_output(got), all_documents(), "session get");
     assert!(got["beyond-f64"]["json"].is_null());
     let changed = json(&watched.stdout)["changed"]["attributes"].clone();
-    let named = |it: &serde_json::Value| (it["name"].as_str().unwrap().to_owned(), it["value"].clone());
-    assert_eq!(told(&changed.as_array().unwrap().iter().map(named).collect()), all(), "watch");
+    let to_pair = |it: &serde_json::Value| (it["name"].as_str().unwrap().to_owned(), it["value"].clone());
+    assert_eq!(
+        documents_in_cli_output(&changed.as_array().unwrap().iter().map(to_pair).collect()),
+        all_documents(),
+        "watch"
+    );
     let line = json(&std::fs::read(archive.join("ended-000001.jsonl")).unwrap());
-    assert_eq!(told(&line["final_state"]["attributes"]), all(), "archive");
+    assert_eq!(documents_in_cli_output(&line["final_state"]["attributes"]), all_documents(), "archive");
 }
 
 /// Covers the invalid JSON that the serializers of some languages produce.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_no_json_is_refused_by_name_and_changes_nothing() {
-    let cluster = Cluster::up("eu", 1);
-    let client = client(&cluster).await;
+async fn rejects_invalid_json_with_attribute_name_and_changes_nothing() {
+    let cluster = Cluster::start("eu", 1);
+    let client = connect_caching_client(&cluster).await;
     let id = client.create("shop").await.unwrap().id;
-    for wrong in ["NaN", "-Infinity", "{'a':1}", "[1,]", "\u{feff}1", "\"\t\"", "01", ""] {
-        let changes = Changes::new().set("fine", "1").set("price", Value::json(wrong));
-        let refused = client.update("shop", &id, changes).await;
-        let Err(Error::InvalidArgument(why)) = refused else { panic!("{wrong}: {refused:?}") };
-        assert!(why.message.contains("valid JSON") && why.metadata["name"] == "price", "{wrong}: {why}");
+    for invalid in ["NaN", "-Infinity", "{'a':1}", "[1,]", "\u{feff}1", "\"\t\"", "01", ""] {
+        let changes = Changes::new().set("fine", "1").set("price", Value::json(invalid));
+        let rejected = client.update("shop", &id, changes).await;
+        let Err(Error::InvalidArgument(details)) = rejected else { panic!("{invalid}: {rejected:?}") };
+        assert!(
+            details.message.contains("valid JSON") && details.metadata["name"] == "price",
+            "{invalid}: {details}"
+        );
     }
     assert!(client.get("shop", &id).await.unwrap().session.attributes.is_empty());
 }

@@ -5,19 +5,19 @@ use std::process::{Command, Stdio};
 use sojourn_client::Client;
 
 use crate::harness::{Cluster, eventually};
-use crate::identities::{config_file, sojournd};
+use crate::identities::{config_file, sojournd_command};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn sessions_feeds_and_backups_need_no_operate_role() {
-    let mut cluster = Cluster::up("eu", 1);
+    let mut cluster = Cluster::start("eu", 1);
     cluster.stop();
-    let path = |name: &str| cluster.data.path().join(name).display().to_string();
+    let path = |name: &str| cluster.data_dir.path().join(name).display().to_string();
     let grants = "[[grant]]\nclient = 'client'\nnamespaces = ['shop']\nroles = ['app', 'watch', 'export']";
     std::fs::write(path("grants.toml"), grants).unwrap();
     let config = config_file(&cluster, "eu-1");
     let access = format!("[access]\ngrants_file = '{}'\n", path("grants.toml"));
     std::fs::write(&config, std::fs::read_to_string(&config).unwrap() + &access).unwrap();
-    let mut node = tokio::process::Command::from(sojournd(&config));
+    let mut node = tokio::process::Command::from(sojournd_command(&config));
     let _node = node.stderr(Stdio::null()).kill_on_drop(true).spawn().unwrap();
     let sojourn = |arguments: &[&str]| {
         let mut command = Command::new(env!("CARGO_BIN_EXE_sojourn"));
@@ -34,7 +34,7 @@ async fn sessions_feeds_and_backups_need_no_operate_role() {
     })
     .await;
 
-    let mut without_region = cluster.config("eu");
+    let mut without_region = cluster.client_config("eu");
     without_region.region = None;
     let client = Client::connect(without_region).await.unwrap();
     let id = client.create("shop").await.unwrap().id;

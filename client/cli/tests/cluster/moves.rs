@@ -4,30 +4,30 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use sojourn_client::{Changes, Client, Consistency, SessionId};
 
-use crate::harness::{Cluster, await_links, eventually};
+use crate::extra_node::ExtraNode;
+use crate::harness::{Cluster, await_peer_connections, eventually};
 use crate::identities;
-use crate::newcomer::Newcomer;
 
 /// Starts a stopped node with its existing data at a new local address.
-fn come_back(cluster: &Cluster, name: &str, address: &str, seeds: &[String]) -> Newcomer {
+fn restart_at_address(cluster: &Cluster, name: &str, address: &str, seeds: &[String]) -> ExtraNode {
     let config = std::fs::read_to_string(identities::config_file(cluster, name)).unwrap();
     let mut config: toml::Table = toml::from_str(&config).unwrap();
     let node = config["node"].as_table_mut().unwrap();
     node.insert("listen".into(), address.into());
     node.insert("advertise".into(), address.into());
     node.insert("seeds".into(), seeds.to_vec().into());
-    let moved = cluster.data.path().join(format!("{name}-moved.toml"));
+    let moved = cluster.data_dir.path().join(format!("{name}-moved.toml"));
     std::fs::write(&moved, toml::to_string(&config).unwrap()).unwrap();
-    Newcomer::run(&moved)
+    ExtraNode::from_config_file(&moved)
 }
 
 /// Returns three unused addresses from this cluster's port range, after those of its three nodes.
-fn elsewhere(cluster: &Cluster) -> Vec<String> {
+fn spare_addresses(cluster: &Cluster) -> Vec<String> {
     let first: std::net::SocketAddr = cluster.addresses("eu")[0].parse().unwrap();
     (3..6).map(|offset| format!("{}:{}", first.ip(), first.port() + offset)).collect()
 }
 
-async fn sessions(client: &Client, count: usize) -> Vec<SessionId> {
+async fn create_sessions(client: &Client, count: usize) -> Vec<SessionId> {
     let mut ids = Vec::new();
     for _ in 0..count {
         ids.push(client.create("shop").consistency(Consistency::All).await.unwrap().id);
@@ -36,13 +36,14 @@ async fn sessions(client: &Client, count: usize) -> Vec<SessionId> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_client_follows_a_node_to_its_new_address_and_loses_no_call_meanwhile() {
+async fn client_follows_node_to_new_address_without_failed_requests() {
     static STOP: AtomicBool = AtomicBool::new(false);
-    let cluster = Cluster::up("eu", 3);
+    let cluster = Cluster::start("eu", 3);
     let client = cluster.client("eu").await;
-    let ids = sessions(&client, 30).await;
+    let ids = create_sessions(&client, 30).await;
     let visits = tokio::spawn({
-        let (client, ids) = (client.clone(), ids.clone());
+        let client = client.clone();
+        let ids = ids.clone();
         async move {
             let mut visits = 0;
             while !STOP.load(Ordering::Relaxed) {
@@ -54,9 +55,9 @@ async fn a_client_follows_a_node_to_its_new_address_and_loses_no_call_meanwhile(
             visits
         }
     });
-    tokio::task::block_in_place(|| cluster.command(&["node", "stop", "eu-1"]));
-    let address = elsewhere(&cluster).remove(0);
-    let _node = come_back(&cluster, "eu-1", &address, &cluster.addresses("eu")[1..]);
+    tokio::task::block_in_place(|| cluster.cli_ok(&["node", "stop", "eu-1"]));
+    let address = spare_addresses(&cluster).remove(0);
+    let _node = restart_at_address(&cluster, "eu-1", &address, &cluster.addresses("eu")[1..]);
 
     // The moved node is the first replica of some sessions, so their requests should reach it.
     let writes = || async { client.status(&address, false).await.map_or(0, |status| status.writes_total) };
@@ -72,18 +73,18 @@ async fn a_client_follows_a_node_to_its_new_address_and_loses_no_call_meanwhile(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn all_nodes_move_at_once_and_find_each_other_and_a_client_finds_them_by_its_endpoints() {
-    let cluster = Cluster::up("eu", 3);
-    let addresses = elsewhere(&cluster);
-    let mut config = cluster.config("eu");
+async fn cluster_and_client_reconnect_after_all_nodes_change_address() {
+    let cluster = Cluster::start("eu", 3);
+    let addresses = spare_addresses(&cluster);
+    let mut config = cluster.client_config("eu");
     config.endpoints.push(addresses[1].clone());
     let client = Client::connect(config).await.unwrap();
-    let ids = sessions(&client, 10).await;
+    let ids = create_sessions(&client, 10).await;
     let names = ["eu-1", "eu-2", "eu-3"];
-    names.iter().for_each(|name| cluster.command(&["node", "stop", name]));
+    names.iter().for_each(|name| cluster.cli_ok(&["node", "stop", name]));
     let nodes = names.iter().zip(&addresses);
     let _nodes: Vec<_> =
-        nodes.map(|(name, address)| come_back(&cluster, name, address, &addresses[..2])).collect();
+        nodes.map(|(name, address)| restart_at_address(&cluster, name, address, &addresses[..2])).collect();
 
     eventually("the cluster agrees on the new addresses", || async {
         let Ok(known) = client.layout().await else { return false };
@@ -96,5 +97,5 @@ async fn all_nodes_move_at_once_and_find_each_other_and_a_client_finds_them_by_i
         })
         .await;
     }
-    await_links(&client, &addresses).await;
+    await_peer_connections(&client, &addresses).await;
 }

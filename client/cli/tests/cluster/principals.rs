@@ -27,16 +27,17 @@ async fn is_revoked(client: &Client, session: &Created) -> bool {
     matches!(client.get("shop", &session.id).await, Err(Error::Revoked(_)))
 }
 
-async fn devices(client: &Client, principal: &str) -> Vec<String> {
+async fn list_devices(client: &Client, principal: &str) -> Vec<String> {
     let sessions = client.list_sessions("shop", principal).await.unwrap();
     sessions.into_iter().map(|session| session.device).collect()
 }
 
 /// Covers a common need with other session stores: ending all sessions of one user.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn pain_8_destroying_all_sessions_of_a_user_is_one_write_that_reaches_what_it_has_not_seen() {
-    let cluster = Cluster::up("eu,us,ap", 1);
-    let (eu, us) = (cluster.client("eu").await, cluster.client("us").await);
+async fn global_logout_revokes_sessions_not_yet_replicated() {
+    let cluster = Cluster::start("eu,us,ap", 1);
+    let eu = cluster.client("eu").await;
+    let us = cluster.client("us").await;
     let known = log_in(&eu, "ada", "laptop").await.unwrap();
     let bob = log_in(&eu, "bob", "phone").await.unwrap();
     us.get("shop", &known.id).after(&known.token).await.unwrap();
@@ -60,14 +61,15 @@ async fn pain_8_destroying_all_sessions_of_a_user_is_one_write_that_reaches_what
         }
         eventually("the later login is live", || async { is_live(client, &later).await }).await;
         eventually("bob is live", || async { is_live(client, &bob).await }).await;
-        eventually("the list follows", || async { devices(client, "ada").await == ["phone"] }).await;
+        eventually("the list follows", || async { list_devices(client, "ada").await == ["phone"] }).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_end_of_a_namespace_reaches_what_it_has_not_seen_and_spares_what_comes_later() {
-    let cluster = Cluster::up("eu,us", 1);
-    let (eu, us) = (cluster.client("eu").await, cluster.client("us").await);
+async fn namespace_logout_revokes_unreplicated_sessions_but_not_later_ones() {
+    let cluster = Cluster::start("eu,us", 1);
+    let eu = cluster.client("eu").await;
+    let us = cluster.client("us").await;
     let known = log_in(&eu, "ada", "laptop").await.unwrap();
     let foreign = eu.create("bank").await.unwrap();
     let mut feed = us.watch("shop").await.unwrap();
@@ -90,29 +92,32 @@ async fn the_end_of_a_namespace_reaches_what_it_has_not_seen_and_spares_what_com
     assert!(eu.get("bank", &foreign.id).await.is_ok());
     eu.set_policy("shop", "aal2", Policy::default()).await.unwrap();
     assert!(is_revoked(&eu, &known).await, "a new policy brings nobody back");
-    let told = async {
+    let logout_event = async {
         loop {
             let events = feed.next().await.unwrap().unwrap();
-            let is_told = |event: &WatchEvent| {
+            let is_namespace_logout = |event: &WatchEvent| {
                 event.principal.is_none() && matches!(event.kind, WatchKind::LoggedOut { kept: None })
             };
-            if events.iter().any(is_told) {
+            if events.iter().any(is_namespace_logout) {
                 return;
             }
         }
     };
-    tokio::time::timeout(Duration::from_secs(20), told).await.expect("the change feed tells it");
+    tokio::time::timeout(Duration::from_secs(20), logout_event).await.expect("the change feed tells it");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_user_lists_and_ends_sessions_and_all_but_one() {
-    let cluster = Cluster::up("eu,us,ap", 1);
-    let (eu, us) = (cluster.client("eu").await, cluster.client("us").await);
+async fn lists_sessions_and_revokes_one_or_all_but_one() {
+    let cluster = Cluster::start("eu,us,ap", 1);
+    let eu = cluster.client("eu").await;
+    let us = cluster.client("us").await;
     let laptop = log_in(&eu, "ada", "laptop").await.unwrap();
     let phone = log_in(&us, "ada", "phone").await.unwrap();
     let tablet = log_in(&us, "ada", "tablet").await.unwrap();
-    eventually("all are listed", || async { devices(&eu, "ada").await == ["tablet", "phone", "laptop"] })
-        .await;
+    eventually("all are listed", || async {
+        list_devices(&eu, "ada").await == ["tablet", "phone", "laptop"]
+    })
+    .await;
     let listed = eu.list_sessions("shop", "ada").await.unwrap();
     assert_eq!((listed[0].region.as_str(), listed[2].region.as_str()), ("us", "eu"));
     assert!(listed.iter().all(|session| session.level == 1 && session.last_seen_ms >= session.created_at_ms));
@@ -122,7 +127,7 @@ async fn a_user_lists_and_ends_sessions_and_all_but_one() {
     assert!(is_revoked(&eu, &phone).await);
     eventually("it ends in us", || async { is_revoked(&us, &phone).await }).await;
     us.revoke("shop", &tablet.id, "logout").await.unwrap();
-    eventually("what is over is not listed", || async { devices(&eu, "ada").await == ["laptop"] }).await;
+    eventually("what is over is not listed", || async { list_devices(&eu, "ada").await == ["laptop"] }).await;
 
     let other = log_in(&eu, "ada", "kiosk").await.unwrap();
     eu.end_all_sessions("shop", "ada").keep(&laptop.id).consistency(Consistency::EachQuorum).await.unwrap();
@@ -130,8 +135,8 @@ async fn a_user_lists_and_ends_sessions_and_all_but_one() {
         assert!(is_live(client, &laptop).await && is_revoked(client, &other).await, "every region has it");
     }
     let foreign = log_in(&eu, "bob", "").await.unwrap();
-    let refused = eu.end_all_sessions("shop", "ada").keep(&foreign.id).await;
-    assert_eq!(refused.unwrap_err().details().unwrap().metadata["field"], "keep_session_id");
+    let rejected = eu.end_all_sessions("shop", "ada").keep(&foreign.id).await;
+    assert_eq!(rejected.unwrap_err().details().unwrap().metadata["field"], "keep_session_id");
     assert!(is_live(&eu, &laptop).await && is_live(&eu, &foreign).await, "a refused call changes nothing");
     let unknown = eu.end_session("shop", "ada", &[7; 16], "lost").await;
     assert!(matches!(unknown, Err(Error::NotFound)), "{unknown:?}");
@@ -141,7 +146,7 @@ async fn a_user_lists_and_ends_sessions_and_all_but_one() {
     assert_eq!(nobody.details().unwrap().metadata["field"], "principal");
     let long = "x".repeat(4_000);
     let session = log_in(&eu, &long, "laptop").await.unwrap();
-    assert_eq!(devices(&eu, &long).await, ["laptop"]);
+    assert_eq!(list_devices(&eu, &long).await, ["laptop"]);
     eu.end_all_sessions("shop", &long).await.unwrap();
     assert!(is_revoked(&eu, &session).await, "whoever can log in can be logged out");
 }
@@ -149,9 +154,10 @@ async fn a_user_lists_and_ends_sessions_and_all_but_one() {
 /// Guards against a known failure of other session stores, in which a user with a limit of 50 sessions had
 /// 1,200.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn pain_6_a_limit_of_sessions_holds_and_every_region_ends_the_same_ones() {
-    let cluster = Cluster::up("eu,us,ap", 1);
-    let (eu, us) = (cluster.client("eu").await, cluster.client("us").await);
+async fn session_limit_revokes_same_sessions_in_every_region() {
+    let cluster = Cluster::start("eu,us,ap", 1);
+    let eu = cluster.client("eu").await;
+    let us = cluster.client("us").await;
     let policy = Policy { sessions_max: Some(2), ..Policy::default() };
     let set = eu.set_policy("shop", "", policy).await.unwrap();
     assert_eq!((set.version, set.sessions_max), (1, Some(2)));
@@ -161,9 +167,9 @@ async fn pain_6_a_limit_of_sessions_holds_and_every_region_ends_the_same_ones() 
     for device in ["1", "2", "3"] {
         sessions.push(log_in(&eu, "ada", device).await.unwrap());
     }
-    assert_eq!(devices(&eu, "ada").await, ["3", "2"]);
+    assert_eq!(list_devices(&eu, "ada").await, ["3", "2"]);
     assert!(is_revoked(&eu, &sessions[0]).await);
-    eventually("us has the list", || async { devices(&us, "ada").await == ["3", "2"] }).await;
+    eventually("us has the list", || async { list_devices(&us, "ada").await == ["3", "2"] }).await;
 
     cluster.isolate("eu");
     for (client, device) in [(&eu, "4"), (&us, "5"), (&eu, "6"), (&us, "7")] {
@@ -171,8 +177,8 @@ async fn pain_6_a_limit_of_sessions_holds_and_every_region_ends_the_same_ones() 
     }
     // Each side of the network partition enforces the limit separately. Until it heals, the total can reach
     // the limit times the number of sides, but no more.
-    assert_eq!(devices(&eu, "ada").await, ["6", "4"]);
-    assert_eq!(devices(&us, "ada").await, ["7", "5"]);
+    assert_eq!(list_devices(&eu, "ada").await, ["6", "4"]);
+    assert_eq!(list_devices(&us, "ada").await, ["7", "5"]);
     let mut live_anywhere = 0;
     for session in &sessions {
         live_anywhere += usize::from(is_live(&eu, session).await || is_live(&us, session).await);
@@ -180,41 +186,42 @@ async fn pain_6_a_limit_of_sessions_holds_and_every_region_ends_the_same_ones() 
     assert_eq!(live_anywhere, 2 * 2);
     cluster.heal();
     for client in [&eu, &us] {
-        eventually("the newest two stay", || async { devices(client, "ada").await == ["7", "6"] }).await;
-        for (session, lives) in sessions.iter().zip([false, false, false, false, false, true, true]) {
-            assert_eq!(is_live(client, session).await, lives);
+        eventually("the newest two stay", || async { list_devices(client, "ada").await == ["7", "6"] }).await;
+        for (session, expected_live) in sessions.iter().zip([false, false, false, false, false, true, true]) {
+            assert_eq!(is_live(client, session).await, expected_live);
         }
     }
 
-    let refuse = Policy { refuse_beyond_sessions_max: Some(true), ..set };
-    eu.set_policy("shop", "", refuse).await.unwrap();
-    let refused = log_in(&eu, "ada", "8").await.unwrap_err();
-    assert_eq!(refused.details().unwrap().reason, "TOO_MANY_SESSIONS");
-    assert_eq!(devices(&eu, "ada").await, ["7", "6"], "a refused login is not listed");
+    let reject_policy = Policy { refuse_beyond_sessions_max: Some(true), ..set };
+    eu.set_policy("shop", "", reject_policy).await.unwrap();
+    let rejected = log_in(&eu, "ada", "8").await.unwrap_err();
+    assert_eq!(rejected.details().unwrap().reason, "TOO_MANY_SESSIONS");
+    assert_eq!(list_devices(&eu, "ada").await, ["7", "6"], "a refused login is not listed");
     eu.revoke("shop", &sessions[6].id, "logout").await.unwrap();
     log_in(&eu, "ada", "9").await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_policy_holds_in_every_region_and_for_what_is_born_after_it() {
-    let cluster = Cluster::up("eu,us,ap", 1);
-    let (eu, us) = (cluster.client("eu").await, cluster.client("us").await);
+async fn policy_applies_to_new_sessions_in_every_region() {
+    let cluster = Cluster::start("eu,us,ap", 1);
+    let eu = cluster.client("eu").await;
+    let us = cluster.client("us").await;
     let before = eu.create("shop").await.unwrap();
     let limits = Policy { attributes_max: Some(1), value_bytes_max: Some(4), ..Policy::default() };
     eu.set_policy("shop", "aal2", limits).await.unwrap();
     eventually("us knows it", || async { us.policy("shop").await.unwrap().version == 1 }).await;
-    let born = us.create("shop").changes(Changes::new().set("a", "1")).await.unwrap();
-    assert_eq!(born.session.idle_timeout_ms, 3_600_000);
-    assert_eq!(born.session.absolute_deadline_ms - born.session.created_at_ms, 86_400_000);
+    let after = us.create("shop").changes(Changes::new().set("a", "1")).await.unwrap();
+    assert_eq!(after.session.idle_timeout_ms, 3_600_000);
+    assert_eq!(after.session.absolute_deadline_ms - after.session.created_at_ms, 86_400_000);
     let too_long = us.create("shop").idle_timeout_ms(3_600_001).await.unwrap_err();
     assert_eq!(too_long.details().unwrap().metadata["field"], "idle_timeout_ms");
-    let too_many = us.update("shop", &born.id, Changes::new().set("b", "1")).await.unwrap_err();
+    let too_many = us.update("shop", &after.id, Changes::new().set("b", "1")).await.unwrap_err();
     assert_eq!(too_many.details().unwrap().metadata["field"], "attributes_max");
-    let too_large = us.update("shop", &born.id, Changes::new().set("a", "12345")).await.unwrap_err();
+    let too_large = us.update("shop", &after.id, Changes::new().set("a", "12345")).await.unwrap_err();
     assert_eq!(too_large.details().unwrap().metadata["field"], "value_bytes_max");
     assert!(us.create("other").idle_timeout_ms(3_600_001).await.is_ok(), "another namespace is not bound");
-    let kept = eu.get("shop", &before.id).await.unwrap().session;
-    assert_eq!(kept.expires_at_ms, before.session.expires_at_ms, "it keeps the limits of its birth");
+    let existing = eu.get("shop", &before.id).await.unwrap().session;
+    assert_eq!(existing.expires_at_ms, before.session.expires_at_ms, "it keeps the limits of its birth");
 
     let tight = Policy { absolute_timeout_ms: Some(1_000), tighten_at_once: Some(true), ..Policy::default() };
     eu.set_policy("shop", "", tight).await.unwrap();
@@ -224,48 +231,49 @@ async fn a_policy_holds_in_every_region_and_for_what_is_born_after_it() {
         })
         .await;
     }
-    let beyond = Policy { absolute_timeout_ms: Some(1), ..Policy::default() };
-    let refused = eu.set_policy("shop", "", beyond).await.unwrap_err();
-    assert_eq!(refused.details().unwrap().metadata["field"], "absolute_timeout_ms");
-    let refused = eu.set_policy("shop", "aal9", Policy::default()).await.unwrap_err();
-    assert_eq!(refused.details().unwrap().metadata["field"], "preset");
+    let out_of_range = Policy { absolute_timeout_ms: Some(1), ..Policy::default() };
+    let rejected = eu.set_policy("shop", "", out_of_range).await.unwrap_err();
+    assert_eq!(rejected.details().unwrap().metadata["field"], "absolute_timeout_ms");
+    let rejected = eu.set_policy("shop", "aal9", Policy::default()).await.unwrap_err();
+    assert_eq!(rejected.details().unwrap().metadata["field"], "preset");
     assert_eq!(eu.policy("shop").await.unwrap().version, 2, "a refused call changes nothing");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_command_line_lists_and_logs_out() {
-    let cluster = Cluster::up("eu", 1);
+async fn cli_manages_principal_sessions_and_policies() {
+    let cluster = Cluster::start("eu", 1);
     let id = |output: std::process::Output| {
         let json: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
         json["session_id"].as_str().unwrap().to_owned()
     };
-    let kept = id(cluster.sojourn(&["session", "create", "--principal", "ada", "--device", "laptop"]));
-    let other = id(cluster.sojourn(&["session", "create", "--principal", "ada", "--device", "phone"]));
-    let listed = cluster.text(&["principal", "sessions", "ada"]);
+    let exempted = id(cluster.cli(&["session", "create", "--principal", "ada", "--device", "laptop"]));
+    let other = id(cluster.cli(&["session", "create", "--principal", "ada", "--device", "phone"]));
+    let listed = cluster.cli_output(&["principal", "sessions", "ada"]);
     assert!(listed.contains("laptop") && listed.contains("phone"), "{listed}");
-    assert!(!listed.contains(&kept) && !listed.contains(&other), "no id is shown");
-    cluster.command(&["principal", "logout", "ada", "--keep", &kept]);
-    let listed = cluster.text(&["principal", "sessions", "ada"]);
+    assert!(!listed.contains(&exempted) && !listed.contains(&other), "no id is shown");
+    cluster.cli_ok(&["principal", "logout", "ada", "--keep", &exempted]);
+    let listed = cluster.cli_output(&["principal", "sessions", "ada"]);
     assert!(listed.contains("laptop") && !listed.contains("phone"), "{listed}");
-    cluster.command(&["policy", "set", "--preset", "aal3", "--sessions-max", "3"]);
-    let shown = cluster.text(&["policy", "show"]);
-    assert!(shown.contains("900000"), "{shown}");
-    let listed = cluster.text(&["policy", "list"]);
+    cluster.cli_ok(&["policy", "set", "--preset", "aal3", "--sessions-max", "3"]);
+    let printed = cluster.cli_output(&["policy", "show"]);
+    assert!(printed.contains("900000"), "{printed}");
+    let listed = cluster.cli_output(&["policy", "list"]);
     assert!(listed.contains("\"default\"") && listed.contains("900000"), "{listed}");
-    let wrong = cluster.text(&["policy", "set", "--sessions-max", "5000"]);
-    assert!(wrong.contains("sessions_max is 5000; it must be from 0 to 1000"), "{wrong}");
-    let sessions = cluster.sojourn(&["principal", "sessions", "ada"]);
+    let error_output = cluster.cli_output(&["policy", "set", "--sessions-max", "5000"]);
+    assert!(error_output.contains("sessions_max is 5000; it must be from 0 to 1000"), "{error_output}");
+    let sessions = cluster.cli(&["principal", "sessions", "ada"]);
     let sessions: serde_json::Value = serde_json::from_slice(&sessions.stdout).unwrap();
     let reference = sessions["sessions"][0]["session_ref"].as_str().unwrap();
-    cluster.command(&["principal", "end", "ada", reference, "--wait", "all", "--durability", "synced"]);
-    let wrong = cluster.text(&["principal", "end", "ada", "12"]);
-    assert!(wrong.contains("32 hexadecimal digits"), "{wrong}");
+    cluster.cli_ok(&["principal", "end", "ada", reference, "--wait", "all", "--durability", "synced"]);
+    let error_output = cluster.cli_output(&["principal", "end", "ada", "12"]);
+    assert!(error_output.contains("32 hexadecimal digits"), "{error_output}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_policy_is_listed_page_by_page_in_every_region() {
-    let cluster = Cluster::up("eu,us,ap", 1);
-    let (eu, us) = (cluster.client("eu").await, cluster.client("us").await);
+async fn paginated_policy_list_is_complete_in_every_region() {
+    let cluster = Cluster::start("eu,us,ap", 1);
+    let eu = cluster.client("eu").await;
+    let us = cluster.client("us").await;
     let mut wanted: Vec<String> = (0..7).map(|number| format!("shop-{number}")).collect();
     for (number, namespace) in (1..).zip(&wanted) {
         let policy = Policy { sessions_max: Some(number), ..Policy::default() };
@@ -276,23 +284,24 @@ async fn every_policy_is_listed_page_by_page_in_every_region() {
     wanted.sort();
     for client in [&eu, &us] {
         eventually("all are listed", || async {
-            let mut listed = pages(client, 3).await;
+            let mut listed = list_policy_namespaces(client, 3).await;
             listed.sort();
             listed == wanted
         })
         .await;
     }
     let page = us.list_policies(1_000, &[]).await.unwrap();
-    let all = page.policies.iter().map(|it| it.policy.as_ref().unwrap().sessions_max.unwrap()).sum::<u64>();
-    assert_eq!((page.policies.len(), all), (7, 28));
-    let wrong = us.list_policies(1_001, &[]).await.unwrap_err();
-    assert_eq!(wrong.details().unwrap().metadata["field"], "policies_max");
-    let wrong = us.list_policies(0, &[1, 2]).await.unwrap_err();
-    assert_eq!(wrong.details().unwrap().metadata["field"], "page_token");
+    let total = page.policies.iter().map(|it| it.policy.as_ref().unwrap().sessions_max.unwrap()).sum::<u64>();
+    assert_eq!((page.policies.len(), total), (7, 28));
+    let error = us.list_policies(1_001, &[]).await.unwrap_err();
+    assert_eq!(error.details().unwrap().metadata["field"], "policies_max");
+    let error = us.list_policies(0, &[1, 2]).await.unwrap_err();
+    assert_eq!(error.details().unwrap().metadata["field"], "page_token");
 }
 
-async fn pages(client: &Client, policies_max: u32) -> Vec<String> {
-    let (mut namespaces, mut token) = (Vec::new(), Vec::new());
+async fn list_policy_namespaces(client: &Client, policies_max: u32) -> Vec<String> {
+    let mut namespaces = Vec::new();
+    let mut token = Vec::new();
     loop {
         let page = client.list_policies(policies_max, &token).await.unwrap();
         assert!(page.policies.len() <= policies_max as usize);

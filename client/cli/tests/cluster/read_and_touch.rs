@@ -6,17 +6,21 @@ use sojourn_proto::session::v1::session_service_client::SessionServiceClient;
 use tonic::Code;
 
 use crate::harness::{Cluster, eventually};
-use crate::raw;
+use crate::raw_grpc;
 
-const IDLE_MS: u64 = 40_000;
+const IDLE_TIMEOUT_MS: u64 = 40_000;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_read_with_touch_extends_the_idle_timeout_at_any_node() {
     // For each session, two of the five nodes store no replica and must forward its requests.
-    let cluster = Cluster::up("eu", 5);
+    let cluster = Cluster::start("eu", 5);
     let client = cluster.client("eu").await;
-    let create =
-        || client.create("shop").changes(Changes::new().set("a", "1").set("b", "2")).idle_timeout_ms(IDLE_MS);
+    let create = || {
+        client
+            .create("shop")
+            .changes(Changes::new().set("a", "1").set("b", "2"))
+            .idle_timeout_ms(IDLE_TIMEOUT_MS)
+    };
     let mut sessions = Vec::new();
     for _ in 0..26 {
         sessions.push(create().consistency(Consistency::All).await.unwrap());
@@ -28,14 +32,15 @@ async fn a_read_with_touch_extends_the_idle_timeout_at_any_node() {
     };
 
     // A node writes a touch only if it moves the deadline by at least 5% of the idle timeout.
-    let created_until_ms = last.session.expires_at_ms;
+    let initial_deadline_ms = last.session.expires_at_ms;
     eventually("a touch moves the deadline", || async {
-        client.get("shop", &last.id).touch().await.unwrap().session.expires_at_ms > created_until_ms
+        client.get("shop", &last.id).touch().await.unwrap().session.expires_at_ms > initial_deadline_ms
     })
     .await;
     for (address, sessions) in cluster.addresses("eu").iter().zip(sessions.chunks(5)) {
-        let mut node =
-            SessionServiceClient::new(raw::channel(address, &cluster.tls_dir(), "client").await.unwrap());
+        let mut node = SessionServiceClient::new(
+            raw_grpc::connect_channel(address, &cluster.tls_dir(), "client").await.unwrap(),
+        );
         for created in sessions {
             let before_ms = created.session.expires_at_ms;
             let plain = node.get(request(created.id.reveal(), false)).await.unwrap().into_inner();

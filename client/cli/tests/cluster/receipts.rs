@@ -8,15 +8,17 @@ async fn is_revoked(client: &Client, session: &Created) -> bool {
     matches!(client.get("shop", &session.id).await, Err(Error::Revoked(_)))
 }
 
-async fn receipt(client: &Client, session: &Created, token: &CausalToken) -> Option<Receipt> {
+async fn fetch_receipt(client: &Client, session: &Created, token: &CausalToken) -> Option<Receipt> {
     client.receipt("shop", &session.id, token).await.ok()
 }
 
 /// Guards against a known failure of other session stores, in which a logout never reaches another region.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn pain_2_a_logout_is_not_lost_between_regions() {
-    let cluster = Cluster::up("eu,us,ap", 1);
-    let (eu, us, ap) = (cluster.client("eu").await, cluster.client("us").await, cluster.client("ap").await);
+async fn logout_reaches_every_region_after_partition_and_restart() {
+    let cluster = Cluster::start("eu,us,ap", 1);
+    let eu = cluster.client("eu").await;
+    let us = cluster.client("us").await;
+    let ap = cluster.client("ap").await;
     let session = eu.create("shop").await.unwrap();
     for client in [&us, &ap] {
         client.get("shop", &session.id).after(&session.token).await.unwrap();
@@ -32,10 +34,10 @@ async fn pain_2_a_logout_is_not_lost_between_regions() {
     let pending = ap.receipt("shop", &session.id, &token).await.unwrap();
     assert!(!pending.regions["ap"].applied, "{pending}");
 
-    cluster.command(&["node", "kill", "eu-1"]);
-    cluster.command(&["node", "restart", "eu-1"]);
+    cluster.cli_ok(&["node", "kill", "eu-1"]);
+    cluster.cli_ok(&["node", "restart", "eu-1"]);
     eventually("the restarted node gives the receipt anew", || async {
-        receipt(&eu, &session, &token)
+        fetch_receipt(&eu, &session, &token)
             .await
             .is_some_and(|it| it.to_string() == "applied in eu, us; pending ap")
     })
@@ -53,9 +55,10 @@ async fn pain_2_a_logout_is_not_lost_between_regions() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_logout_everywhere_and_the_end_of_one_session_have_receipts() {
-    let cluster = Cluster::up("eu,us,ap", 1);
-    let (eu, us) = (cluster.client("eu").await, cluster.client("us").await);
+async fn global_logout_and_revocation_by_reference_return_receipts() {
+    let cluster = Cluster::start("eu,us,ap", 1);
+    let eu = cluster.client("eu").await;
+    let us = cluster.client("us").await;
     let login = |device| Changes::new().auth(Auth::new("ada")).device(device);
     let laptop = eu.create("shop").changes(login("laptop")).await.unwrap();
     us.get("shop", &laptop.id).after(&laptop.token).await.unwrap();
@@ -65,32 +68,34 @@ async fn a_logout_everywhere_and_the_end_of_one_session_have_receipts() {
     cluster.isolate("eu");
     let ended = eu.end_session("shop", "ada", &listed[0].session_ref, "lost").await.unwrap();
     assert_eq!(ended.to_string(), "applied in eu; pending ap, us");
-    let out = eu.end_all_sessions("shop", "ada").wait_all_regions().timeout_ms(1_000).await.unwrap();
-    assert_eq!(out.receipt.to_string(), "applied in eu; pending ap, us");
-    let again = eu.principal_receipt(&out.receipt.token).await.unwrap();
+    let global_logout =
+        eu.end_all_sessions("shop", "ada").wait_all_regions().timeout_ms(1_000).await.unwrap();
+    assert_eq!(global_logout.receipt.to_string(), "applied in eu; pending ap, us");
+    let again = eu.principal_receipt(&global_logout.receipt.token).await.unwrap();
     assert_eq!(again.to_string(), "applied in eu; pending ap, us");
 
     cluster.heal();
     for client in [&eu, &us, &cluster.client("ap").await] {
         eventually("all have it", || async {
-            let waited = client.principal_receipt(&out.receipt.token).wait_all_regions().await;
+            let waited = client.principal_receipt(&global_logout.receipt.token).wait_all_regions().await;
             waited.is_ok_and(|receipt| receipt.is_complete())
         })
         .await;
         assert!(is_revoked(client, &laptop).await, "the receipt says so");
     }
-    let wrong = eu.receipt("shop", &laptop.id, &out.receipt.token).await.unwrap_err();
-    assert_eq!(wrong.details().unwrap().metadata["field"], "token");
+    let error = eu.receipt("shop", &laptop.id, &global_logout.receipt.token).await.unwrap_err();
+    assert_eq!(error.details().unwrap().metadata["field"], "token");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_partial_success_is_neither_a_success_nor_a_failure() {
-    let cluster = Cluster::up("eu,us,ap", 1);
-    let (eu, us) = (cluster.client("eu").await, cluster.client("us").await);
+async fn partial_success_reports_regions_and_keeps_write() {
+    let cluster = Cluster::start("eu,us,ap", 1);
+    let eu = cluster.client("eu").await;
+    let us = cluster.client("us").await;
     let session = eu.create("shop").await.unwrap();
     us.get("shop", &session.id).after(&session.token).await.unwrap();
-    let wrong = eu.revoke("shop", &session.id, "logout").wait_regions(["mars"]).await.unwrap_err();
-    assert_eq!(wrong.details().unwrap().metadata["field"], "wait.regions");
+    let error = eu.revoke("shop", &session.id, "logout").wait_regions(["mars"]).await.unwrap_err();
+    assert_eq!(error.details().unwrap().metadata["field"], "wait.regions");
     assert!(eu.get("shop", &session.id).await.is_ok(), "a refused call changes nothing");
 
     cluster.isolate("eu");
@@ -130,35 +135,36 @@ async fn a_partial_success_is_neither_a_success_nor_a_failure() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_command_line_waits_and_tells_receipts_and_partial_successes() {
-    let cluster = Cluster::up("eu,us,ap", 1);
+async fn cli_reports_receipts_and_partial_successes() {
+    let cluster = Cluster::start("eu,us,ap", 1);
     let json = |output: std::process::Output| -> serde_json::Value {
         let text = if output.stdout.is_empty() { output.stderr } else { output.stdout };
         serde_json::from_slice(&text).unwrap()
     };
-    let create = || json(cluster.sojourn(&["session", "create", "--region", "eu", "--consistency", "all"]));
-    let id = |made: serde_json::Value| made["session_id"].as_str().unwrap().to_owned();
-    let (first, second) = (id(create()), id(create()));
+    let create = || json(cluster.cli(&["session", "create", "--region", "eu", "--consistency", "all"]));
+    let id = |create_output: serde_json::Value| create_output["session_id"].as_str().unwrap().to_owned();
+    let first = id(create());
+    let second = id(create());
 
-    let revoked = json(cluster.sojourn(&["session", "revoke", &first, "--wait", "all", "--region", "us"]));
+    let revoked = json(cluster.cli(&["session", "revoke", &first, "--wait", "all", "--region", "us"]));
     assert_eq!(revoked["receipt"]["complete"], true, "{revoked}");
     let token = revoked["receipt"]["token"].as_str().unwrap();
-    let asked = json(cluster.sojourn(&["session", "receipt", &first, "--token", token, "--wait", "eu,us"]));
-    let applied = asked["regions"].as_array().unwrap().iter().filter(|region| region["applied"] == true);
+    let receipt = json(cluster.cli(&["session", "receipt", &first, "--token", token, "--wait", "eu,us"]));
+    let applied = receipt["regions"].as_array().unwrap().iter().filter(|region| region["applied"] == true);
     let applied: Vec<_> = applied.filter_map(|region| region["region"].as_str()).collect();
-    assert!(["eu", "us"].iter().all(|waited| applied.contains(waited)), "{asked}");
+    assert!(["eu", "us"].iter().all(|waited| applied.contains(waited)), "{receipt}");
 
     cluster.isolate("eu");
-    let each = ["--consistency", "each-quorum", "--region", "eu", "--timeout", "1s"];
-    let partly = cluster.sojourn(&[&["session", "revoke", &second], &each[..]].concat());
+    let each_quorum = ["--consistency", "each-quorum", "--region", "eu", "--timeout", "1s"];
+    let partly = cluster.cli(&[&["session", "revoke", &second], &each_quorum[..]].concat());
     assert_eq!(partly.status.code(), Some(5));
     let partly = json(partly);
     assert_eq!(partly["partial"]["applied_regions"], serde_json::json!(["eu"]), "{partly}");
     assert_eq!(partly["partial"]["pending_regions"], serde_json::json!(["ap", "us"]), "{partly}");
-    let created = json(cluster.sojourn(&[&["session", "create"], &each[..]].concat()));
-    let got = cluster.sojourn(&["session", "get", created["partial"]["session_id"].as_str().unwrap()]);
+    let created = json(cluster.cli(&[&["session", "create"], &each_quorum[..]].concat()));
+    let got = cluster.cli(&["session", "get", created["partial"]["session_id"].as_str().unwrap()]);
     assert!(got.status.success(), "{created}");
     let token = partly["partial"]["causal_token"].as_str().unwrap();
-    let pending = json(cluster.sojourn(&["session", "receipt", &second, "--token", token, "--region", "eu"]));
+    let pending = json(cluster.cli(&["session", "receipt", &second, "--token", token, "--region", "eu"]));
     assert_eq!((&pending["complete"], &pending["regions"][0]["applied"]), (&false.into(), &false.into()));
 }

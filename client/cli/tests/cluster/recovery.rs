@@ -7,14 +7,14 @@ use tonic::Code;
 use crate::harness::{Cluster, eventually};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_first_reads_at_a_restarted_node_find_the_logouts_that_it_missed() {
-    let cluster = Cluster::up("eu", 3);
+async fn restarted_node_rejects_sessions_revoked_while_down() {
+    let cluster = Cluster::start("eu", 3);
     let eu = cluster.client("eu").await;
     let create = |_| eu.create("shop").into_future();
     let sessions = futures::future::try_join_all((0..200).map(create)).await.unwrap();
     eventually("all replicas have the sessions", || async { cluster.digests_agree() }).await;
     let node = SessionServiceClient::new(cluster.channel("eu").await);
-    cluster.command(&["node", "stop", "eu-1"]);
+    cluster.cli_ok(&["node", "stop", "eu-1"]);
     for session in &sessions {
         eu.revoke("shop", &session.id, "logout").await.unwrap();
     }
@@ -31,7 +31,7 @@ async fn the_first_reads_at_a_restarted_node_find_the_logouts_that_it_missed() {
         }
     };
     std::thread::scope(|scope| {
-        scope.spawn(|| cluster.command(&["node", "restart", "eu-1"]));
+        scope.spawn(|| cluster.cli_ok(&["node", "restart", "eu-1"]));
         tokio::task::block_in_place(|| tokio::runtime::Handle::current().block_on(read_all));
     });
 }

@@ -12,18 +12,18 @@ use sojourn_proto::session::v1::session_service_client::SessionServiceClient;
 use tonic::Status;
 use tonic::transport::Channel;
 
+use crate::extra_node::{ExtraNode, is_extra_node_serving, write_cluster_certificates};
 use crate::harness::{Cluster, eventually};
-use crate::newcomer::{Newcomer, certificates, serves};
-use crate::node_changes::node;
-use crate::raw;
+use crate::node_changes::find_member;
+use crate::raw_grpc;
 
-const ADDRESS: &str = "127.0.0.1:24370";
+const EXTRA_NODE_ADDRESS: &str = "127.0.0.1:24370";
 
 /// Invokes RPCs of the session, cluster, membership and replication services as node `replica_id`, addressed
 /// to node `to`.
 ///
 /// Returns, for each RPC, whether it passed the membership check and a description of its result.
-async fn doors(channel: &Channel, cluster: &Cluster, replica_id: u32, to: u32) -> Vec<(bool, String)> {
+async fn try_all_rpcs(channel: &Channel, cluster: &Cluster, replica_id: u32, to: u32) -> Vec<(bool, String)> {
     let cluster_id = cluster.cluster_id();
     let caller = Caller { cluster_id: cluster_id.clone(), replica_id, ..Caller::default() };
     let raft = || RaftRequest {
@@ -42,11 +42,11 @@ async fn doors(channel: &Channel, cluster: &Cluster, replica_id: u32, to: u32) -
     let transfer = TransferRequest { caller: Some(caller.clone()), ..TransferRequest::default() };
     let hello = Hello { caller: Some(caller), ..Hello::default() };
     let hello = futures::stream::iter([Frame { kind: Some(Kind::Hello(hello)), ..Frame::default() }]);
-    let no_calls = futures::stream::pending::<sojourn_proto::session::v1::PipelineRequest>;
+    let idle_stream = futures::stream::pending::<sojourn_proto::session::v1::PipelineRequest>;
     let propose = ProposeRequest { cluster_id: cluster_id.clone(), change: b"{}".as_slice().into() };
-    let answers: Vec<(&str, Result<(), Status>)> = vec![
+    let results: Vec<(&str, Result<(), Status>)> = vec![
         ("get", sessions.clone().get(get).await.map(drop)),
-        ("pipeline", sessions.clone().pipeline(no_calls()).await.map(drop)),
+        ("pipeline", sessions.clone().pipeline(idle_stream()).await.map(drop)),
         ("list members", cluster_service.clone().list_members(ListMembersRequest {}).await.map(drop)),
         ("change nodes", cluster_service.clone().change_nodes(NodeChange::default()).await.map(drop)),
         ("append entries", membership.clone().append_entries(raft()).await.map(drop)),
@@ -56,9 +56,9 @@ async fn doors(channel: &Channel, cluster: &Cluster, replica_id: u32, to: u32) -
         ("link", replication.clone().link(hello).await.map(drop)),
         ("fetch", replication.clone().fetch(fetch).await.map(drop)),
         ("transfer", replication.clone().transfer(transfer).await.map(drop)),
-        ("forward", replication.clone().forward(no_calls()).await.map(drop)),
+        ("forward", replication.clone().forward(idle_stream()).await.map(drop)),
     ];
-    let refusals = [
+    let denial_messages = [
         "removed",
         "not a member",
         "unknown to this node",
@@ -66,51 +66,57 @@ async fn doors(channel: &Channel, cluster: &Cluster, replica_id: u32, to: u32) -
         "this node's own ID",
         "must be 1 to",
     ];
-    let told = answers.into_iter().map(|(door, answer)| {
-        let said = answer.as_ref().map_or_else(Status::message, |()| "");
-        let is_open = !refusals.iter().any(|refusal| said.contains(refusal));
-        (is_open, format!("{door}: {answer:?}"))
+    let outcomes = results.into_iter().map(|(rpc, result)| {
+        let message = result.as_ref().map_or_else(Status::message, |()| "");
+        let is_admitted = !denial_messages.iter().any(|denial| message.contains(denial));
+        (is_admitted, format!("{rpc}: {result:?}"))
     });
-    told.collect()
+    outcomes.collect()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_certificate_of_a_removed_node_opens_nothing() {
+async fn rejects_all_rpcs_with_removed_nodes_certificate() {
     let data = tempfile::tempdir().unwrap();
-    certificates(&data.path().join("tls"));
-    let cluster = Cluster::up_in(data, "eu", 1);
+    write_cluster_certificates(&data.path().join("tls"));
+    let cluster = Cluster::start_in(data, "eu", 1);
     let client = cluster.client("eu").await;
-    let mut removed = Newcomer::start(&cluster, ADDRESS);
-    eventually("the second node serves", || serves(&client)).await;
-    let (stays, leaves) = (node(&client, "eu-1").await.replica_id, node(&client, "eu-4").await.replica_id);
-    let dial = async || raw::channel(&cluster.addresses("eu")[0], &cluster.tls_dir(), "eu-4").await.unwrap();
+    let mut removed = ExtraNode::start(&cluster, EXTRA_NODE_ADDRESS);
+    eventually("the second node serves", || is_extra_node_serving(&client)).await;
+    let remaining_id = find_member(&client, "eu-1").await.replica_id;
+    let removed_id = find_member(&client, "eu-4").await.replica_id;
+    let dial = async || {
+        raw_grpc::connect_channel(&cluster.addresses("eu")[0], &cluster.tls_dir(), "eu-4").await.unwrap()
+    };
 
     let channel = dial().await;
-    let member = doors(&channel, &cluster, leaves, stays).await;
-    assert!(member.iter().all(|(is_open, _)| *is_open), "a member is let in everywhere: {member:#?}");
+    let member = try_all_rpcs(&channel, &cluster, removed_id, remaining_id).await;
+    assert!(member.iter().all(|(is_admitted, _)| *is_admitted), "a member is let in everywhere: {member:#?}");
     let mut layouts = ClusterServiceClient::new(channel.clone())
         .watch_layout(WatchLayoutRequest {})
         .await
         .unwrap()
         .into_inner();
     layouts.message().await.unwrap().unwrap();
-    cluster.command(&["node", "remove", "eu-4", "--yes"]);
+    cluster.cli_ok(&["node", "remove", "eu-4", "--yes"]);
     while layouts.message().await.is_ok_and(|layout| layout.is_some()) {}
 
     // Claim the node's former replica ID, that of a current member, an unknown one, and none.
-    for replica_id in [leaves, stays, 999, 0] {
-        let removed = doors(&dial().await, &cluster, replica_id, stays).await;
-        assert!(!removed.iter().any(|(is_open, _)| *is_open), "as replica {replica_id}: {removed:#?}");
+    for replica_id in [removed_id, remaining_id, 999, 0] {
+        let removed = try_all_rpcs(&dial().await, &cluster, replica_id, remaining_id).await;
+        assert!(
+            !removed.iter().any(|(is_admitted, _)| *is_admitted),
+            "as replica {replica_id}: {removed:#?}"
+        );
     }
 
     // The node can still learn that it was removed. It exits, and cannot rejoin with its old disk.
-    removed.await_end();
-    let mut again = Newcomer::start(&cluster, ADDRESS);
-    assert!(again.await_end().contains("removed"));
+    removed.wait_for_exit();
+    let mut again = ExtraNode::start(&cluster, EXTRA_NODE_ADDRESS);
+    assert!(again.wait_for_exit().contains("removed"));
 
     // With an empty disk, the same name joins as a new node, and its certificate is accepted again.
-    std::fs::remove_dir_all(cluster.data.path().join("intruder/data")).unwrap();
-    let _new = Newcomer::start(&cluster, ADDRESS);
-    eventually("a new node of the name serves", || serves(&client)).await;
+    std::fs::remove_dir_all(cluster.data_dir.path().join("intruder/data")).unwrap();
+    let _new = ExtraNode::start(&cluster, EXTRA_NODE_ADDRESS);
+    eventually("a new node of the name serves", || is_extra_node_serving(&client)).await;
     ClusterServiceClient::new(dial().await).list_members(ListMembersRequest {}).await.unwrap();
 }

@@ -9,55 +9,55 @@ use sojourn_proto::session::v1::session_service_client::SessionServiceClient;
 use tonic::Code;
 use tonic_types::StatusExt;
 
-use crate::harness::{Cluster, PATIENCE, eventually};
+use crate::harness::{Cluster, WAIT_TIMEOUT, eventually};
 
 /// A grace period that is long enough for a slow machine to finish the steps that must happen within it.
-const GRACE_MS: u32 = 20_000;
+const GRACE_PERIOD_MS: u32 = 20_000;
 
-fn login() -> Changes {
+fn login_changes() -> Changes {
     Changes::new().auth(Auth::new("ada").method("pwd"))
 }
 
 /// Creates a session and waits until all replicas have it.
-async fn make(client: &Client, changes: Changes) -> SessionId {
+async fn create_on_all_replicas(client: &Client, changes: Changes) -> SessionId {
     client.create("shop").changes(changes).consistency(Consistency::All).await.unwrap().id
 }
 
-async fn is_current(client: &Client, id: &SessionId) -> bool {
+async fn is_current_id(client: &Client, id: &SessionId) -> bool {
     client.get("shop", id).await.is_ok_and(|read| !read.id_replaced)
 }
 
-async fn is_dead(client: &Client, id: &SessionId) -> bool {
+async fn is_rejected_as_rotated(client: &Client, id: &SessionId) -> bool {
     matches!(client.get("shop", id).await, Err(Error::Rotated(_)))
 }
 
 /// Asserts that every operation with the invalidated `id` fails with `Error::Rotated`.
-async fn every_call_is_refused(client: &Client, id: &SessionId) {
-    let refused = |error: Error| assert!(matches!(error, Error::Rotated(_)), "{error:?}");
-    refused(client.get("shop", id).await.unwrap_err());
-    refused(client.get("shop", id).consistency(Consistency::LocalQuorum).await.unwrap_err());
-    refused(client.update("shop", id, Changes::new().set("late", "write")).await.unwrap_err());
-    refused(client.update("shop", id, login()).return_session().await.unwrap_err());
-    refused(client.touch("shop", id).await.unwrap_err());
-    refused(client.revoke("shop", id, "logout").await.unwrap_err());
-    refused(client.rotate("shop", id).await.unwrap_err());
-    refused(client.rotate("shop", id).changes(login()).await.unwrap_err());
-    refused(client.explain("shop", id).await.unwrap_err());
-    refused(client.batch_get("shop", std::slice::from_ref(id)).await.unwrap().remove(0).unwrap_err());
+async fn assert_all_operations_reject_id(client: &Client, id: &SessionId) {
+    let assert_rotated = |error: Error| assert!(matches!(error, Error::Rotated(_)), "{error:?}");
+    assert_rotated(client.get("shop", id).await.unwrap_err());
+    assert_rotated(client.get("shop", id).consistency(Consistency::LocalQuorum).await.unwrap_err());
+    assert_rotated(client.update("shop", id, Changes::new().set("late", "write")).await.unwrap_err());
+    assert_rotated(client.update("shop", id, login_changes()).return_session().await.unwrap_err());
+    assert_rotated(client.touch("shop", id).await.unwrap_err());
+    assert_rotated(client.revoke("shop", id, "logout").await.unwrap_err());
+    assert_rotated(client.rotate("shop", id).await.unwrap_err());
+    assert_rotated(client.rotate("shop", id).changes(login_changes()).await.unwrap_err());
+    assert_rotated(client.explain("shop", id).await.unwrap_err());
+    assert_rotated(client.batch_get("shop", std::slice::from_ref(id)).await.unwrap().remove(0).unwrap_err());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_login_kills_the_old_id_at_once_and_keeps_what_was_written_elsewhere_meanwhile() {
-    let cluster = Cluster::up("eu,us,ap", 1);
+async fn login_invalidates_old_id_immediately_and_keeps_concurrent_writes() {
+    let cluster = Cluster::start("eu,us,ap", 1);
     let clients = [cluster.client("eu").await, cluster.client("us").await, cluster.client("ap").await];
     let [eu, us, _] = &clients;
-    let old = make(eu, Changes::new().set("cart", "1 apple")).await;
+    let old = create_on_all_replicas(eu, Changes::new().set("cart", "1 apple")).await;
     let before = eu.get("shop", &old).await.unwrap().session;
     cluster.isolate("eu");
     let rotated =
-        eu.rotate("shop", &old).changes(login().set("theme", "dark")).return_session().await.unwrap();
+        eu.rotate("shop", &old).changes(login_changes().set("theme", "dark")).return_session().await.unwrap();
     assert_eq!(rotated.session.as_ref().unwrap().principal(), Some("ada"));
-    every_call_is_refused(eu, &old).await;
+    assert_all_operations_reject_id(eu, &old).await;
     // A region that has not received the rotation still accepts the old ID.
     us.update("shop", &old, Changes::new().set("us", "yes").add("n", 1)).await.unwrap();
     let in_us =
@@ -67,7 +67,7 @@ async fn a_login_kills_the_old_id_at_once_and_keeps_what_was_written_elsewhere_m
 
     cluster.heal();
     for client in &clients {
-        eventually("the old id is dead", || async { is_dead(client, &old).await }).await;
+        eventually("the old id is dead", || async { is_rejected_as_rotated(client, &old).await }).await;
         let read = client.get("shop", &rotated.id).after(&rotated.token).await.unwrap();
         assert_eq!((read.session.principal(), read.id_replaced), (Some("ada"), false));
         assert_eq!((read.session.text("cart"), read.session.text("theme")), (Some("1 apple"), Some("dark")));
@@ -79,7 +79,7 @@ async fn a_login_kills_the_old_id_at_once_and_keeps_what_was_written_elsewhere_m
         })
         .await;
     }
-    every_call_is_refused(us, &old).await;
+    assert_all_operations_reject_id(us, &old).await;
     eventually("one session, one line", || async {
         us.list_sessions("shop", "ada").await.unwrap().len() == 1
     })
@@ -94,11 +94,13 @@ async fn a_login_kills_the_old_id_at_once_and_keeps_what_was_written_elsewhere_m
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_routine_rotation_serves_both_ids_until_the_grace_ends() {
-    let cluster = Cluster::up("eu,us,ap", 1);
-    let (eu, us) = (cluster.client("eu").await, cluster.client("us").await);
-    let (old, other) = (make(&eu, Changes::new()).await, make(&eu, Changes::new()).await);
-    let rotated = eu.rotate("shop", &old).grace_ms(GRACE_MS).await.unwrap();
+async fn routine_rotation_accepts_both_ids_during_grace_period() {
+    let cluster = Cluster::start("eu,us,ap", 1);
+    let eu = cluster.client("eu").await;
+    let us = cluster.client("us").await;
+    let old = create_on_all_replicas(&eu, Changes::new()).await;
+    let other = create_on_all_replicas(&eu, Changes::new()).await;
+    let rotated = eu.rotate("shop", &old).grace_ms(GRACE_PERIOD_MS).await.unwrap();
     us.get("shop", &rotated.id).after(&rotated.token).await.unwrap();
     for client in [&eu, &us] {
         let read = async |id| client.get("shop", id).await;
@@ -106,7 +108,7 @@ async fn a_routine_rotation_serves_both_ids_until_the_grace_ends() {
         assert_eq!((by_old.unwrap().id_replaced, by_new.unwrap().id_replaced), (true, false));
         client.update("shop", &old, Changes::new().add("n", 1)).touch().await.unwrap();
         client.touch("shop", &old).await.unwrap();
-        for changes in [Changes::new(), login()] {
+        for changes in [Changes::new(), login_changes()] {
             let again = client.rotate("shop", &old).changes(changes).await;
             assert!(matches!(again, Err(Error::AlreadyRotated(_))), "{again:?}");
         }
@@ -123,37 +125,40 @@ async fn a_routine_rotation_serves_both_ids_until_the_grace_ends() {
     assert!(matches!(eu.get("shop", &ended.id).await, Err(Error::Revoked(_))));
 
     for client in [&eu, &us] {
-        eventually("the grace ends", || async { is_dead(client, &old).await }).await;
-        assert!(is_current(client, &rotated.id).await);
+        eventually("the grace ends", || async { is_rejected_as_rotated(client, &old).await }).await;
+        assert!(is_current_id(client, &rotated.id).await);
     }
-    every_call_is_refused(&eu, &old).await;
+    assert_all_operations_reject_id(&eu, &old).await;
 }
 
 /// Guards against a known failure of other session stores, in which racing rotations made a user log in 19
 /// times in two hours.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn pain_7_parallel_rotations_end_in_one_session() {
-    let cluster = Cluster::up("eu,us,ap", 1);
+async fn concurrent_rotations_converge_on_one_session() {
+    let cluster = Cluster::start("eu,us,ap", 1);
     let clients = [cluster.client("eu").await, cluster.client("us").await, cluster.client("ap").await];
     let [eu, us, _] = &clients;
 
     // Within a region, exactly one rotation succeeds, and the others fail with `AlreadyRotated`.
-    let first = make(eu, Changes::new()).await;
-    let raced = join_all((0..16).map(|_| async { eu.rotate("shop", &first).grace_ms(GRACE_MS).await })).await;
-    let (made, refused): (Vec<_>, Vec<_>) = raced.into_iter().partition(Result::is_ok);
-    assert_eq!(made.len(), 1);
+    let first = create_on_all_replicas(eu, Changes::new()).await;
+    let raced =
+        join_all((0..16).map(|_| async { eu.rotate("shop", &first).grace_ms(GRACE_PERIOD_MS).await })).await;
+    let (succeeded, refused): (Vec<_>, Vec<_>) = raced.into_iter().partition(Result::is_ok);
+    assert_eq!(succeeded.len(), 1);
     assert!(refused.iter().all(|raced| matches!(raced, Err(Error::AlreadyRotated(_)))), "{refused:?}");
-    let made = made.into_iter().next().unwrap().unwrap();
+    let succeeded = succeeded.into_iter().next().unwrap().unwrap();
     for client in &clients {
-        client.get("shop", &made.id).after(&made.token).await.unwrap();
+        client.get("shop", &succeeded.id).after(&succeeded.token).await.unwrap();
     }
 
     // During a network partition, both regions rotate. One of the new IDs wins when the partition heals.
     cluster.isolate("eu");
-    let in_eu = eu.rotate("shop", &made.id).changes(Changes::new().set("eu", "yes")).grace_ms(600_000).await;
-    let in_us = us.rotate("shop", &made.id).changes(Changes::new().set("us", "yes")).grace_ms(600_000).await;
+    let in_eu =
+        eu.rotate("shop", &succeeded.id).changes(Changes::new().set("eu", "yes")).grace_ms(600_000).await;
+    let in_us =
+        us.rotate("shop", &succeeded.id).changes(Changes::new().set("us", "yes")).grace_ms(600_000).await;
     let ids = [in_eu.unwrap().id, in_us.unwrap().id];
-    assert!(is_current(eu, &ids[0]).await && is_current(us, &ids[1]).await);
+    assert!(is_current_id(eu, &ids[0]).await && is_current_id(us, &ids[1]).await);
     cluster.heal();
     eventually("digests agree", || async { cluster.digests_agree() }).await;
     let mut current = Vec::new();
@@ -162,51 +167,54 @@ async fn pain_7_parallel_rotations_end_in_one_session() {
             let session = client.get("shop", id).await.unwrap().session;
             assert_eq!((session.text("eu"), session.text("us")), (Some("yes"), Some("yes")));
         }
-        current.push((is_current(client, &ids[0]).await, is_current(client, &ids[1]).await));
+        current.push((is_current_id(client, &ids[0]).await, is_current_id(client, &ids[1]).await));
     }
     // The later rotation wins. The other ID is accepted until its grace period ends.
     assert_eq!(current, [(false, true); 3]);
 
     // A login wins over a concurrent routine rotation, even a later one.
     cluster.isolate("eu");
-    let login = eu.rotate("shop", &ids[1]).changes(login()).await.unwrap();
+    let login = eu.rotate("shop", &ids[1]).changes(login_changes()).await.unwrap();
     let routine = us.rotate("shop", &ids[1]).grace_ms(600_000).await.unwrap();
     cluster.heal();
     for client in &clients {
-        eventually("the login holds", || async { is_current(client, &login.id).await }).await;
-        for id in [&routine.id, &ids[0], &ids[1], &made.id, &first] {
-            eventually("all others are dead", || async { is_dead(client, id).await }).await;
+        eventually("the login holds", || async { is_current_id(client, &login.id).await }).await;
+        for id in [&routine.id, &ids[0], &ids[1], &succeeded.id, &first] {
+            eventually("all others are dead", || async { is_rejected_as_rotated(client, id).await }).await;
         }
-        assert!(is_current(client, &login.id).await);
-        let is_one = || async { client.list_sessions("shop", "ada").await.unwrap().len() == 1 };
-        eventually("one session, one line", is_one).await;
+        assert!(is_current_id(client, &login.id).await);
+        let has_one_session = || async { client.list_sessions("shop", "ada").await.unwrap().len() == 1 };
+        eventually("one session, one line", has_one_session).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_use_of_an_old_id_is_told_and_explained() {
-    let cluster = Cluster::up("eu,us,ap", 1);
-    let (eu, us) = (cluster.client("eu").await, cluster.client("us").await);
-    let mut old = make(&eu, Changes::new()).await;
+async fn replay_of_old_id_appears_in_feed_and_explain() {
+    let cluster = Cluster::start("eu,us,ap", 1);
+    let eu = cluster.client("eu").await;
+    let us = cluster.client("us").await;
+    let mut old = create_on_all_replicas(&eu, Changes::new()).await;
     // The CLI would parse an ID that starts with `-` as an option.
     while old.reveal().starts_with('-') {
-        old = make(&eu, Changes::new()).await;
+        old = create_on_all_replicas(&eu, Changes::new()).await;
     }
     let mut watch = us.watch("shop").await.unwrap();
-    let rotated = eu.rotate("shop", &old).changes(login()).await.unwrap();
-    every_call_is_refused(&eu, &old).await;
+    let rotated = eu.rotate("shop", &old).changes(login_changes()).await.unwrap();
+    assert_all_operations_reject_id(&eu, &old).await;
     eu.update("shop", &rotated.id, Changes::new().set("last", "write")).await.unwrap();
 
-    let mut told = Vec::new();
+    let mut event_kinds = Vec::new();
     let reading = async {
-        while !told.iter().any(|kind| matches!(kind, WatchKind::Changed(_))) {
-            told.extend(watch.next().await.unwrap().unwrap().into_iter().map(|event| event.kind));
+        while !event_kinds.iter().any(|kind| matches!(kind, WatchKind::Changed(_))) {
+            event_kinds.extend(watch.next().await.unwrap().unwrap().into_iter().map(|event| event.kind));
         }
     };
-    assert!(tokio::time::timeout(PATIENCE, reading).await.is_ok(), "{told:?}");
-    let WatchKind::Rotated { without_grace: true, changed } = &told[0] else { panic!("{told:?}") };
+    assert!(tokio::time::timeout(WAIT_TIMEOUT, reading).await.is_ok(), "{event_kinds:?}");
+    let WatchKind::Rotated { without_grace: true, changed } = &event_kinds[0] else {
+        panic!("{event_kinds:?}")
+    };
     assert!(changed.login_changed);
-    assert_eq!(told[1..told.len() - 1], [WatchKind::Replayed], "ten uses, told once");
+    assert_eq!(event_kinds[1..event_kinds.len() - 1], [WatchKind::Replayed], "ten uses, told once");
 
     us.get("shop", &rotated.id).after(&rotated.token).await.unwrap();
     eventually("it is explained in us", || async {
@@ -219,35 +227,37 @@ async fn the_use_of_an_old_id_is_told_and_explained() {
     })
     .await;
     assert!(matches!(us.get("shop", &old).await, Err(Error::Rotated(_))));
-    let status: serde_json::Value = serde_json::from_slice(&cluster.sojourn(&["status"]).stdout).unwrap();
+    let status: serde_json::Value = serde_json::from_slice(&cluster.cli(&["status"]).stdout).unwrap();
     let replays =
         status["nodes"].as_array().unwrap().iter().map(|node| node["replays_total"].as_u64().unwrap());
     assert!(replays.sum::<u64>() >= 11, "each use counts: {status}");
 
     // Rotate through the CLI, and check that neither the explanation nor the log reveals a session ID.
     let rotate = ["session", "rotate", rotated.id.reveal(), "--namespace", "shop", "--grace", "0s"];
-    let answer: serde_json::Value = serde_json::from_slice(&cluster.sojourn(&rotate).stdout).unwrap();
-    let newest = SessionId::new(answer["session_id"].as_str().unwrap());
-    eventually("the newest id works", || async { is_current(&us, &newest).await }).await;
-    let explained = cluster.text(&["explain", "shop", newest.reveal()]);
+    let response: serde_json::Value = serde_json::from_slice(&cluster.cli(&rotate).stdout).unwrap();
+    let newest = SessionId::new(response["session_id"].as_str().unwrap());
+    eventually("the newest id works", || async { is_current_id(&us, &newest).await }).await;
+    let explained = cluster.cli_output(&["explain", "shop", newest.reveal()]);
     assert!(explained.contains("WRITE_KIND_REPLAY"), "{explained}");
     let secret = newest.reveal().split('~').nth(1).unwrap();
     assert!(!explained.contains(secret) && !explained.contains(old.reveal()), "{explained}");
-    let log = std::fs::read_to_string(cluster.data.path().join("up.log")).unwrap();
+    let log = std::fs::read_to_string(cluster.data_dir.path().join("up.log")).unwrap();
     assert!(!log.contains(secret) && !log.contains(old.reveal()));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_retry_gets_the_same_id_and_bad_input_a_clear_error() {
-    let cluster = Cluster::up("eu,us,ap", 1);
-    let (eu, us) = (cluster.client("eu").await, cluster.client("us").await);
-    let old = make(&eu, Changes::new()).await;
+async fn retried_rotation_returns_same_id_and_invalid_input_is_rejected() {
+    let cluster = Cluster::start("eu,us,ap", 1);
+    let eu = cluster.client("eu").await;
+    let us = cluster.client("us").await;
+    let old = create_on_all_replicas(&eu, Changes::new()).await;
     let key = || b"sixteen bytes or more".to_vec();
     let rotate = |client: &Client| {
-        let (client, id) = (client.clone(), old.clone());
+        let client = client.clone();
+        let id = old.clone();
         async move {
-            let call = client.rotate("shop", &id).changes(Changes::new().add("n", 1)).grace_ms(0);
-            call.idempotency_key(key()).consistency(Consistency::All).await
+            let pending_rotation = client.rotate("shop", &id).changes(Changes::new().add("n", 1)).grace_ms(0);
+            pending_rotation.idempotency_key(key()).consistency(Consistency::All).await
         }
     };
     let ids = [rotate(&eu).await.unwrap().id, rotate(&eu).await.unwrap().id, rotate(&us).await.unwrap().id];
@@ -257,7 +267,7 @@ async fn a_retry_gets_the_same_id_and_bad_input_a_clear_error() {
     let reused = eu.rotate("shop", &ids[0]).idempotency_key(key()).await.unwrap_err();
     assert_eq!(reused.reason(), "IDEMPOTENCY_KEY_REUSED");
 
-    let revoked = make(&eu, Changes::new()).await;
+    let revoked = create_on_all_replicas(&eu, Changes::new()).await;
     eu.revoke("shop", &revoked, "logout").await.unwrap();
     let expired = eu.create("shop").idle_timeout_ms(1_000).await.unwrap().id;
     eventually("it expires", || async { matches!(eu.get("shop", &expired).await, Err(Error::NotFound)) })
@@ -267,7 +277,8 @@ async fn a_retry_gets_the_same_id_and_bad_input_a_clear_error() {
     let unknown = format!("{first}~{}", "A".repeat(22));
     let malformed = format!("{first}~{}", "A".repeat(21));
     let rotate = |id: &str, edit: fn(&mut pb::RotateRequest)| {
-        let (namespace, session_id) = ("shop".into(), id.into());
+        let namespace = "shop".into();
+        let session_id = id.into();
         let mut request = pb::RotateRequest { namespace, session_id, ..Default::default() };
         edit(&mut request);
         request
@@ -310,13 +321,13 @@ async fn a_retry_gets_the_same_id_and_bad_input_a_clear_error() {
     ];
     let channel = cluster.channel("eu").await;
     let mut sessions = SessionServiceClient::new(channel);
-    for (what, request, code, reason) in cases {
-        let status = sessions.rotate(request).await.expect_err(what);
-        assert_eq!(status.code(), code, "{what}: {status}");
-        assert_eq!(status.get_details_error_info().expect(what).reason, reason, "{what}");
-        assert!(!status.message().contains(first), "{what}: the error shows the session id");
+    for (case, request, code, reason) in cases {
+        let status = sessions.rotate(request).await.expect_err(case);
+        assert_eq!(status.code(), code, "{case}: {status}");
+        assert_eq!(status.get_details_error_info().expect(case).reason, reason, "{case}");
+        assert!(!status.message().contains(first), "{case}: the error shows the session id");
     }
     let looks_rotated = eu.create("shop").adopted_id(&SessionId::new(&unknown)).await.unwrap_err();
     assert_eq!(looks_rotated.details().unwrap().metadata["field"], "adopted_session_id");
-    assert!(is_current(&eu, &ids[0]).await, "nothing was changed");
+    assert!(is_current_id(&eu, &ids[0]).await, "nothing was changed");
 }

@@ -8,19 +8,24 @@ use sojourn_client::{Auth, Changes, Client, Created, Error};
 
 use crate::harness::{Cluster, eventually};
 
-const IDLE_MS: u64 = 1_500;
+const SHORT_IDLE_TIMEOUT_MS: u64 = 1_500;
 
-fn of(principal: &str, device: &str) -> Changes {
+fn login_changes(principal: &str, device: &str) -> Changes {
     Changes::new().auth(Auth::new(principal)).device(device)
 }
 
 async fn log_in(client: &Client, principal: &str, device: &str) -> Created {
-    client.create("shop").changes(of(principal, device)).await.unwrap()
+    client.create("shop").changes(login_changes(principal, device)).await.unwrap()
 }
 
 /// Logs in to a new session that expires after `SHORT_IDLE_TIMEOUT_MS` without a touch.
-async fn log_in_shortly(client: &Client, principal: &str, device: &str) -> Created {
-    client.create("shop").idle_timeout_ms(IDLE_MS).changes(of(principal, device)).await.unwrap()
+async fn log_in_short_lived(client: &Client, principal: &str, device: &str) -> Created {
+    client
+        .create("shop")
+        .idle_timeout_ms(SHORT_IDLE_TIMEOUT_MS)
+        .changes(login_changes(principal, device))
+        .await
+        .unwrap()
 }
 
 async fn is_live(client: &Client, session: &Created) -> bool {
@@ -31,16 +36,16 @@ async fn is_revoked(client: &Client, session: &Created) -> bool {
     matches!(client.get("shop", &session.id).await, Err(Error::Revoked(_)))
 }
 
-async fn has_lapsed(client: &Client, session: &Created) -> bool {
+async fn has_expired(client: &Client, session: &Created) -> bool {
     matches!(client.get("shop", &session.id).await, Err(Error::NotFound))
 }
 
-async fn devices(client: &Client, principal: &str) -> Vec<String> {
+async fn list_devices(client: &Client, principal: &str) -> Vec<String> {
     let sessions = client.list_sessions("shop", principal).await.unwrap();
     sessions.into_iter().map(|session| session.device).collect()
 }
 
-async fn set_policy(clients: &[&Client], policy: Policy) {
+async fn set_policy_and_wait(clients: &[&Client], policy: Policy) {
     let set = clients[0].set_policy("shop", "", policy).await.unwrap();
     for client in clients {
         eventually("the policy is known", || async { client.policy("shop").await.unwrap() == set }).await;
@@ -48,16 +53,18 @@ async fn set_policy(clients: &[&Client], policy: Policy) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn whom_the_limit_has_ended_does_not_come_back() {
-    let cluster = Cluster::up("eu,us,ap", 1);
-    let (eu, us, ap) = (cluster.client("eu").await, cluster.client("us").await, cluster.client("ap").await);
+async fn session_revoked_by_limit_stays_revoked() {
+    let cluster = Cluster::start("eu,us,ap", 1);
+    let eu = cluster.client("eu").await;
+    let us = cluster.client("us").await;
+    let ap = cluster.client("ap").await;
     let at_most = |sessions_max| Policy { sessions_max: Some(sessions_max), ..Policy::default() };
-    set_policy(&[&eu, &us, &ap], at_most(2)).await;
+    set_policy_and_wait(&[&eu, &us, &ap], at_most(2)).await;
     let mut victims = Vec::new();
     for principal in ["ada", "bob"] {
         log_in(&eu, principal, "1").await;
         victims.push(log_in(&eu, principal, "2").await);
-        eventually("us has the list", || async { devices(&us, principal).await == ["2", "1"] }).await;
+        eventually("us has the list", || async { list_devices(&us, principal).await == ["2", "1"] }).await;
     }
     cluster.isolate("eu");
     log_in(&eu, "ada", "3").await;
@@ -70,86 +77,89 @@ async fn whom_the_limit_has_ended_does_not_come_back() {
     // the session. For Bob, list the sessions and revoke another one. Then raise the limit, which must not
     // revive either victim.
     eventually("both sides are known", || is_revoked(&ap, &victims[0])).await;
-    eventually("the newest two stay", || async { devices(&ap, "bob").await == ["4", "3"] }).await;
+    eventually("the newest two stay", || async { list_devices(&ap, "bob").await == ["4", "3"] }).await;
     let newest = ap.list_sessions("shop", "bob").await.unwrap().remove(0).session_ref;
     ap.end_session("shop", "bob", &newest, "lost").await.unwrap();
-    assert_eq!(devices(&ap, "bob").await, ["3"]);
-    set_policy(&[&ap, &eu, &us], at_most(9)).await;
+    assert_eq!(list_devices(&ap, "bob").await, ["3"]);
+    set_policy_and_wait(&[&ap, &eu, &us], at_most(9)).await;
     for client in [&ap, &eu, &us] {
         for victim in &victims {
             eventually("it is ended for good", || is_revoked(client, victim)).await;
         }
-        eventually("ada's newest two are live", || async { devices(client, "ada").await == ["4", "3"] })
+        eventually("ada's newest two are live", || async { list_devices(client, "ada").await == ["4", "3"] })
             .await;
-        eventually("bob's one is live", || async { devices(client, "bob").await == ["3"] }).await;
+        eventually("bob's one is live", || async { list_devices(client, "bob").await == ["3"] }).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn sessions_that_are_over_take_no_place() {
-    let cluster = Cluster::up("eu,us,ap", 1);
-    let (eu, us) = (cluster.client("eu").await, cluster.client("us").await);
-    let refuse =
+async fn ended_sessions_do_not_count_toward_limit() {
+    let cluster = Cluster::start("eu,us,ap", 1);
+    let eu = cluster.client("eu").await;
+    let us = cluster.client("us").await;
+    let reject_policy =
         Policy { sessions_max: Some(2), refuse_beyond_sessions_max: Some(true), ..Policy::default() };
-    set_policy(&[&eu, &us], refuse).await;
+    set_policy_and_wait(&[&eu, &us], reject_policy).await;
     for device in ["1", "2"] {
-        let session = log_in_shortly(&eu, "ada", device).await;
+        let session = log_in_short_lived(&eu, "ada", device).await;
         eventually("us has it", || is_live(&us, &session)).await;
-        eventually("it has lapsed", || has_lapsed(&us, &session)).await;
+        eventually("it has lapsed", || has_expired(&us, &session)).await;
     }
     // Both logins succeed, because the two expired sessions do not count.
     for device in ["3", "4"] {
         log_in(&us, "ada", device).await;
     }
-    let many = us.create("shop").changes(of("ada", "5")).await.unwrap_err();
-    assert_eq!(many.details().unwrap().reason, "TOO_MANY_SESSIONS");
-    assert_eq!(devices(&us, "ada").await, ["4", "3"]);
+    let over_limit = us.create("shop").changes(login_changes("ada", "5")).await.unwrap_err();
+    assert_eq!(over_limit.details().unwrap().reason, "TOO_MANY_SESSIONS");
+    assert_eq!(list_devices(&us, "ada").await, ["4", "3"]);
 
-    let end_oldest = Policy { refuse_beyond_sessions_max: None, ..refuse };
-    set_policy(&[&us, &eu], end_oldest).await;
+    let end_oldest = Policy { refuse_beyond_sessions_max: None, ..reject_policy };
+    set_policy_and_wait(&[&us, &eu], end_oldest).await;
     let older = log_in(&us, "bob", "old").await;
-    let lapsed = log_in_shortly(&us, "bob", "lapsed").await;
-    eventually("it has lapsed", || has_lapsed(&us, &lapsed)).await;
+    let lapsed = log_in_short_lived(&us, "bob", "lapsed").await;
+    eventually("it has lapsed", || has_expired(&us, &lapsed)).await;
     log_in(&us, "bob", "new").await;
     assert!(is_live(&us, &older).await, "the one that has lapsed made room");
 
-    let kept = log_in(&eu, "eve", "kept").await;
+    let exempted = log_in(&eu, "eve", "kept").await;
     log_in(&eu, "eve", "other").await;
-    eu.end_all_sessions("shop", "eve").keep(&kept.id).await.unwrap();
+    eu.end_all_sessions("shop", "eve").keep(&exempted.id).await.unwrap();
     log_in(&eu, "eve", "new").await;
-    assert!(is_live(&eu, &kept).await, "the one that was logged out made room");
-    assert_eq!(devices(&eu, "eve").await, ["new", "kept"]);
+    assert!(is_live(&eu, &exempted).await, "the one that was logged out made room");
+    assert_eq!(list_devices(&eu, "eve").await, ["new", "kept"]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn tokens_carry_a_session_to_a_logout_everywhere_and_the_logout_to_a_read() {
-    let cluster = Cluster::up("eu,us,ap", 1);
-    let (eu, us) = (cluster.client("eu").await, cluster.client("us").await);
+async fn causal_tokens_order_global_logout_across_regions() {
+    let cluster = Cluster::start("eu,us,ap", 1);
+    let eu = cluster.client("eu").await;
+    let us = cluster.client("us").await;
     for round in 0..10 {
         let principal = format!("ada-{round}");
-        let kept = log_in(&us, &principal, "kept").await;
+        let exempted = log_in(&us, &principal, "kept").await;
         let ended = log_in(&us, &principal, "ended").await;
-        us.get("shop", &ended.id).after(&kept.token).await.unwrap();
+        us.get("shop", &ended.id).after(&exempted.token).await.unwrap();
         // Both sessions were just created in `us`. The causal tokens make `eu` wait for them.
         eu.get("shop", &ended.id).after(&ended.token).await.unwrap();
-        let out = eu.end_all_sessions("shop", &principal).keep(&kept.id).after(&kept.token).await.unwrap();
-        let read = us.get("shop", &ended.id).after(&out.receipt.token).await;
+        let global_logout =
+            eu.end_all_sessions("shop", &principal).keep(&exempted.id).after(&exempted.token).await.unwrap();
+        let read = us.get("shop", &ended.id).after(&global_logout.receipt.token).await;
         assert!(matches!(read, Err(Error::Revoked(_))), "{round}: {read:?}");
-        us.get("shop", &kept.id).after(&out.receipt.token).await.unwrap();
+        us.get("shop", &exempted.id).after(&global_logout.receipt.token).await.unwrap();
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_login_that_is_refused_ends_nobody() {
-    let cluster = Cluster::up("eu", 1);
+async fn rejected_login_does_not_revoke_existing_session() {
+    let cluster = Cluster::start("eu", 1);
     let eu = cluster.client("eu").await;
-    set_policy(&[&eu], Policy { sessions_max: Some(1), ..Policy::default() }).await;
+    set_policy_and_wait(&[&eu], Policy { sessions_max: Some(1), ..Policy::default() }).await;
     let first = log_in(&eu, "ada", "1").await;
     let ended = eu.create("shop").await.unwrap();
     eu.revoke("shop", &ended.id, "logout").await.unwrap();
-    let into_ended = eu.update("shop", &ended.id, of("ada", "2")).await;
+    let into_ended = eu.update("shop", &ended.id, login_changes("ada", "2")).await;
     assert!(matches!(into_ended, Err(Error::Revoked(_))), "{into_ended:?}");
-    let too_large = of("ada", "3").set("note", vec![b'x'; 1 << 20]);
+    let too_large = login_changes("ada", "3").set("note", vec![b'x'; 1 << 20]);
     let too_large = eu.create("shop").changes(too_large).await;
     assert!(matches!(too_large, Err(Error::LimitExceeded(_))), "{too_large:?}");
     assert!(is_live(&eu, &first).await, "the principal's session goes on");

@@ -11,80 +11,86 @@ use sojourn_proto::session::v1::{self as pb, value::Kind};
 use tonic::transport::Channel;
 
 use crate::harness::Cluster;
-use crate::raw;
+use crate::raw_grpc;
 
 /// An upper bound on the size of a causal token for a partition that three nodes write to.
 const TOKEN_BYTES_MAX: usize = 64;
 
 /// A raw gRPC connection to one node. Unlike a client, it never fails over to another node.
-struct Node(SessionServiceClient<Channel>);
+struct NodeConnection(SessionServiceClient<Channel>);
 
-impl Node {
-    async fn of(cluster: &Cluster, region: &str) -> Self {
+impl NodeConnection {
+    async fn connect(cluster: &Cluster, region: &str) -> Self {
         Self(SessionServiceClient::new(cluster.channel(region).await))
     }
 
-    async fn text(
+    async fn read_text_attribute(
         &mut self,
         id: &SessionId,
         name: &str,
         token: &CausalToken,
     ) -> Result<Option<String>, String> {
-        let options = Some(pb::ReadOptions { causal_token: wire(token), ..Default::default() });
+        let options = Some(pb::ReadOptions { causal_token: token_bytes(token), ..Default::default() });
         let get = pb::GetRequest { namespace: "shop".into(), session_id: id.reveal().into(), options };
-        let Reply::Get(answer) = self.call(Call::Get(get)).await? else { panic!("another answer") };
-        let kind = answer.session.unwrap().attributes.remove(name).and_then(|value| value.kind);
+        let Reply::Get(response) = self.send_request(Call::Get(get)).await? else { panic!("another answer") };
+        let kind = response.session.unwrap().attributes.remove(name).and_then(|value| value.kind);
         Ok(kind.map(|kind| if let Kind::Text(text) = kind { text } else { panic!("no text") }))
     }
 
     async fn touch(&mut self, id: &SessionId, token: &CausalToken) -> Result<(), String> {
-        let options = Some(pb::WriteOptions { causal_token: wire(token), ..Default::default() });
+        let options = Some(pb::WriteOptions { causal_token: token_bytes(token), ..Default::default() });
         let touch = pb::TouchRequest {
             namespace: "shop".into(),
             session_id: id.reveal().into(),
             options,
             ..Default::default()
         };
-        self.call(Call::Touch(touch)).await.map(drop)
+        self.send_request(Call::Touch(touch)).await.map(drop)
     }
 
     /// Sends a request with a 300 ms timeout, and returns the reply or the error reason.
-    async fn call(&mut self, call: Call) -> Result<Reply, String> {
-        match raw::pipelined(&self.0, call, 300).await.unwrap() {
+    async fn send_request(&mut self, call: Call) -> Result<Reply, String> {
+        match raw_grpc::send_pipelined(&self.0, call, 300).await.unwrap() {
             Reply::Error(error) => Err(error.reason),
             reply => Ok(reply),
         }
     }
 }
 
-fn wire(token: &CausalToken) -> bytes::Bytes {
+fn token_bytes(token: &CausalToken) -> bytes::Bytes {
     token.as_bytes().to_vec().into()
 }
 
 /// Forges a token that refers to the 100th write after the one that `token` refers to.
-fn forged(token: &CausalToken) -> CausalToken {
+fn forge_token(token: &CausalToken) -> CausalToken {
     let mut bytes = token.as_bytes().to_vec();
     *bytes.last_mut().unwrap() += 100;
     CausalToken::from_bytes(bytes)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_region_that_is_cut_off_says_not_yet_and_waits_once_it_is_back() {
-    let cluster = Cluster::up("eu,us,ap", 1);
-    let (eu, us) = (cluster.client("eu").await, cluster.client("us").await);
-    let Created { id, token: born, .. } = eu.create("shop").await.unwrap();
-    let mut elsewhere = [Node::of(&cluster, "us").await, Node::of(&cluster, "ap").await];
-    for node in &mut elsewhere {
-        assert_eq!(node.text(&id, "step", &born).await.unwrap(), None);
+async fn partitioned_region_returns_not_yet_until_it_has_tokens_writes() {
+    let cluster = Cluster::start("eu,us,ap", 1);
+    let eu = cluster.client("eu").await;
+    let us = cluster.client("us").await;
+    let Created { id, token: creation_token, .. } = eu.create("shop").await.unwrap();
+    let mut remote_nodes =
+        [NodeConnection::connect(&cluster, "us").await, NodeConnection::connect(&cluster, "ap").await];
+    for node in &mut remote_nodes {
+        assert_eq!(node.read_text_attribute(&id, "step", &creation_token).await.unwrap(), None);
     }
 
     cluster.isolate("eu");
     let written = eu.update("shop", &id, Changes::new().set("step", "paid")).await.unwrap().token;
     assert!(written.as_bytes().len() < TOKEN_BYTES_MAX);
-    for node in &mut elsewhere {
-        assert_eq!(node.text(&id, "step", &written).await.unwrap_err(), "NOT_YET");
+    for node in &mut remote_nodes {
+        assert_eq!(node.read_text_attribute(&id, "step", &written).await.unwrap_err(), "NOT_YET");
         assert_eq!(node.touch(&id, &written).await.unwrap_err(), "NOT_YET");
-        assert_eq!(node.text(&id, "step", &born).await.unwrap(), None, "what it has seen it serves");
+        assert_eq!(
+            node.read_text_attribute(&id, "step", &creation_token).await.unwrap(),
+            None,
+            "what it has seen it serves"
+        );
     }
 
     cluster.heal();
@@ -97,12 +103,13 @@ async fn a_region_that_is_cut_off_says_not_yet_and_waits_once_it_is_back() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_caller_that_goes_from_region_to_region_sees_its_writes_and_its_last_one_holds() {
-    let cluster = Cluster::up("eu,us,ap", 1);
+async fn client_switching_regions_reads_its_own_writes_in_order() {
+    let cluster = Cluster::start("eu,us,ap", 1);
     let clients = [cluster.client("eu").await, cluster.client("us").await, cluster.client("ap").await];
     let Created { id, mut token, .. } = clients[0].create("shop").await.unwrap();
     for step in 1..=30_usize {
-        let (writer, reader) = (&clients[step % 3], &clients[(step + 1) % 3]);
+        let writer = &clients[step % 3];
+        let reader = &clients[(step + 1) % 3];
         let changes = Changes::new().set("step", step.to_string()).add("n", 1);
         let written = writer.update("shop", &id, changes).after(&token).await.unwrap().token;
         let read = reader.get("shop", &id).after(&written).await.unwrap();
@@ -114,14 +121,18 @@ async fn a_caller_that_goes_from_region_to_region_sees_its_writes_and_its_last_o
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_forged_token_costs_nobody_but_its_bearer() {
-    let cluster = Cluster::up("eu,us,ap", 1);
+async fn forged_token_fails_only_its_own_request() {
+    let cluster = Cluster::start("eu,us,ap", 1);
     let clients = [cluster.client("eu").await, cluster.client("us").await, cluster.client("ap").await];
     let Created { id, token, .. } = clients[0].create("shop").await.unwrap();
     for (client, region) in clients.iter().zip(["eu", "us", "ap"]) {
-        let mut node = Node::of(&cluster, region).await;
-        assert_eq!(node.text(&id, "a", &forged(&token)).await.unwrap_err(), "NOT_YET", "{region}");
-        assert_eq!(node.touch(&id, &forged(&token)).await.unwrap_err(), "NOT_YET", "{region}");
+        let mut node = NodeConnection::connect(&cluster, region).await;
+        assert_eq!(
+            node.read_text_attribute(&id, "a", &forge_token(&token)).await.unwrap_err(),
+            "NOT_YET",
+            "{region}"
+        );
+        assert_eq!(node.touch(&id, &forge_token(&token)).await.unwrap_err(), "NOT_YET", "{region}");
         client.update("shop", &id, Changes::new().add("n", 1)).after(&token).await.unwrap();
         let junk = client.get("shop", &id).after(&CausalToken::from_bytes(&b"junk"[..])).await.unwrap_err();
         assert!(matches!(junk, Error::InvalidArgument(_)), "{junk}");

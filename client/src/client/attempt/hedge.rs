@@ -7,45 +7,45 @@ use sojourn_proto::session::v1::BatchGetRequest;
 use sojourn_proto::session::v1::pipeline_call::Call;
 use sojourn_proto::session::v1::pipeline_reply::Reply;
 
-use crate::client::node::Node;
-use crate::client::{Inner, Settings};
-use crate::next_node::Problem;
+use crate::client::node::NodePool;
+use crate::client::{ClientInner, RequestSettings};
+use crate::retry::AttemptError;
 use crate::runtime;
 
 /// The delay before each liveness probe of a slow node. It is also the probe's timeout.
-const SUSPICION: Duration = Duration::from_millis(125);
+const PROBE_INTERVAL: Duration = Duration::from_millis(125);
 
-impl Inner {
+impl ClientInner {
     /// Makes one attempt at `node`. If that node becomes unresponsive, also sends the request to `other` and
     /// returns the first final response. The request must be safe to execute twice.
-    pub(super) async fn ask_either(
+    pub(super) async fn hedged_attempt(
         &self,
-        node: &Node,
-        other: impl FnOnce() -> Option<Arc<Node>>,
+        node: &NodePool,
+        other: impl FnOnce() -> Option<Arc<NodePool>>,
         call: &Call,
-        settings: Settings,
-    ) -> Result<Reply, Problem> {
-        let first = self.ask(node, None, call, settings);
+        settings: RequestSettings,
+    ) -> Result<Reply, AttemptError> {
+        let first = self.attempt_at_node(node, None, call, settings);
         tokio::pin!(first);
         tokio::select! {
             biased;
             outcome = &mut first => return outcome,
-            () = self.silence(node) => {}
+            () = self.wait_until_unresponsive(node) => {}
         }
         let Some(other) = other() else { return first.await };
-        let second = self.ask(&other, None, call, settings);
+        let second = self.attempt_at_node(&other, None, call, settings);
         tokio::pin!(second);
         tokio::select! {
             outcome = &mut first => match outcome {
-                Err(Problem::NotDone(_) | Problem::Unknown(..)) => second.await,
-                answer => answer,
+                Err(AttemptError::Retryable(_) | AttemptError::OutcomeUnknown(..)) => second.await,
+                result => result,
             },
             outcome = &mut second => match outcome {
-                Err(Problem::NotDone(_) | Problem::Unknown(..)) => first.await,
-                answer => {
+                Err(AttemptError::Retryable(_) | AttemptError::OutcomeUnknown(..)) => first.await,
+                result => {
                     // Mark the first node as failed, so that requests that cannot be hedged avoid it too.
-                    node.health.failed(self.since_start(), 0);
-                    answer
+                    node.health.record_failure(self.uptime(), 0);
+                    result
                 }
             },
         }
@@ -55,15 +55,21 @@ impl Inner {
     ///
     /// A slow request does not prove that the node is down, because the node may be looking the session up in
     /// other regions. The probe is an empty batch read, which a live node answers immediately.
-    async fn silence(&self, node: &Node) {
+    async fn wait_until_unresponsive(&self, node: &NodePool) {
         loop {
-            tokio::time::sleep(SUSPICION).await;
-            let before = node.answers();
-            let Some(pipeline) = node.pipeline() else { return };
-            let nothing = BatchGetRequest { namespace: "default".to_owned(), ..BatchGetRequest::default() };
-            let timeout_ms = u32::try_from(SUSPICION.as_millis()).unwrap_or(u32::MAX);
-            let sign = pipeline.call(Call::BatchGet(nothing), None, timeout_ms, runtime::now() + SUSPICION);
-            if sign.await.is_err() && node.answers() == before {
+            tokio::time::sleep(PROBE_INTERVAL).await;
+            let responses_before = node.response_count();
+            let Some(pipeline) = node.next_pipeline() else { return };
+            let empty_batch =
+                BatchGetRequest { namespace: "default".to_owned(), ..BatchGetRequest::default() };
+            let timeout_ms = u32::try_from(PROBE_INTERVAL.as_millis()).unwrap_or(u32::MAX);
+            let probe = pipeline.send_request(
+                Call::BatchGet(empty_batch),
+                None,
+                timeout_ms,
+                runtime::now() + PROBE_INTERVAL,
+            );
+            if probe.await.is_err() && node.response_count() == responses_before {
                 return;
             }
         }

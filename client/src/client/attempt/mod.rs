@@ -1,8 +1,8 @@
 //! Sends one request over the pipeline streams: chooses the node for each attempt, and classifies the
 //! outcome.
 
-mod elsewhere;
 mod hedge;
+mod region_fallback;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,185 +12,203 @@ use sojourn_proto::session::v1::pipeline_call::Call;
 use sojourn_proto::session::v1::pipeline_reply::Reply;
 use tokio::time::Instant;
 
-use super::node::Node;
+use super::node::NodePool;
 use super::routes::Routes;
-use super::{Client, Inner, Settings};
+use super::{Client, ClientInner, RequestSettings};
 use crate::error::{Error, from_wire};
-use crate::next_node::{Attempts, Limits, Problem, ask_in_turn};
-use crate::pipeline::Failure;
-use crate::routing::Place;
+use crate::pipeline::PipelineError;
+use crate::retry::{AttemptError, RetryLimits, RetryableRequest, run_with_retries};
+use crate::routing::RouteTarget;
 use crate::runtime;
 
 /// The maximum amount by which the node's timeout is shorter than the client's, in milliseconds. The margin
 /// lets the node's more informative error arrive before the client gives up.
-const ANSWER_MARGIN_MS_MAX: u128 = 50;
+const RESPONSE_MARGIN_MS_MAX: u128 = 50;
 
 /// A request and the failover state that it keeps between attempts.
-struct Search<'c> {
-    inner: &'c Inner,
-    place: Place,
-    call: Call,
-    settings: Settings,
+struct RoutedRequest<'c> {
+    inner: &'c ClientInner,
+    target: RouteTarget,
+    request: Call,
+    settings: RequestSettings,
     /// True if the request may be retried at another node after an unknown outcome.
-    is_repeatable: bool,
+    can_retry_elsewhere: bool,
     routes: Arc<Routes>,
-    spread: usize,
+    round_robin_offset: usize,
     /// The indexes in `routes` of the nodes that have already been tried.
-    tried: Vec<usize>,
-    pinned: Option<Pinned>,
+    tried_nodes: Vec<usize>,
+    pinned_node: Option<PinnedNode>,
 }
 
 /// The node that must receive all retries of a write with an unknown outcome. No other node knows the write's
 /// idempotency key.
-struct Pinned {
-    node: Arc<Node>,
+struct PinnedNode {
+    node: Arc<NodePool>,
     incarnation: Option<u32>,
 }
 
 impl Client {
     /// Sends a request to the preferred node for `target`, and retries or fails over if that node fails.
-    pub(crate) async fn call(&self, place: Place, call: Call, settings: Settings) -> Result<Reply, Error> {
+    pub(crate) async fn send_request(
+        &self,
+        target: RouteTarget,
+        request: Call,
+        settings: RequestSettings,
+    ) -> Result<Reply, Error> {
         let inner = &*self.inner;
-        let limits = Limits {
+        let limits = RetryLimits {
             attempts_max: inner.config.retries_max.saturating_add(1),
             deadline: Some(settings.deadline),
-            pauses: Some(inner.pauses(inner.config.backoff_max_ms)),
+            backoff: Some(inner.backoff(inner.config.backoff_max_ms)),
         };
-        let mut search = Search {
+        let mut routed = RoutedRequest {
             inner,
-            place,
-            is_repeatable: may_be_repeated_elsewhere(&call),
-            call,
+            target,
+            can_retry_elsewhere: is_safe_to_retry_elsewhere(&request),
+            request,
             settings,
             routes: inner.routes(),
-            spread: inner.next_spread(),
-            tried: Vec::new(),
-            pinned: None,
+            round_robin_offset: inner.next_round_robin_offset(),
+            tried_nodes: Vec::new(),
+            pinned_node: None,
         };
-        ask_in_turn(limits, &mut search).await
+        run_with_retries(limits, &mut routed).await
     }
 }
 
-impl Attempts for Search<'_> {
+impl RetryableRequest for RoutedRequest<'_> {
     type Answer = Reply;
 
-    async fn attempt(&mut self, number: u32) -> Result<Reply, Problem> {
+    async fn attempt(&mut self, number: u32) -> Result<Reply, AttemptError> {
         if number > 1 {
-            self.take_newest_layout();
+            self.refresh_routes();
         }
-        let (node, only_for) = match &self.pinned {
+        let (node, required_incarnation) = match &self.pinned_node {
             Some(pinned) => (Arc::clone(&pinned.node), pinned.incarnation),
             None => {
-                let (index, node) = self.next().ok_or_else(Problem::no_node)?;
-                self.tried.push(index);
+                let (index, node) = self.choose_next_node().ok_or_else(AttemptError::no_active_nodes)?;
+                self.tried_nodes.push(index);
                 (node, None)
             }
         };
-        let answer = if self.is_hedged() {
-            let other = || self.next().map(|(_, node)| node);
-            self.inner.ask_either(&node, other, &self.call, self.settings).await
+        let outcome = if self.should_hedge() {
+            let next_node = || self.choose_next_node().map(|(_, node)| node);
+            self.inner.hedged_attempt(&node, next_node, &self.request, self.settings).await
         } else {
-            self.inner.ask(&node, only_for, &self.call, self.settings).await
+            self.inner.attempt_at_node(&node, required_incarnation, &self.request, self.settings).await
         };
-        match answer {
-            Err(Problem::Final(error)) if self.pinned.is_none() => self.ask_elsewhere(error).await,
-            Err(Problem::Unknown(error, _)) if self.is_repeatable => Err(Problem::of(error)),
-            Err(Problem::Unknown(doubt, incarnation)) => {
+        match outcome {
+            Err(AttemptError::Final(error)) if self.pinned_node.is_none() => {
+                self.try_unreached_region(error).await
+            }
+            Err(AttemptError::OutcomeUnknown(error, _)) if self.can_retry_elsewhere => {
+                Err(AttemptError::classify(error))
+            }
+            Err(AttemptError::OutcomeUnknown(unknown_outcome, incarnation)) => {
                 // The write may have been applied, and another node would apply it a second time. Send all
                 // further attempts to this node.
-                self.pinned = Some(Pinned { node, incarnation });
-                Err(Problem::Unknown(doubt, incarnation))
+                self.pinned_node = Some(PinnedNode { node, incarnation });
+                Err(AttemptError::OutcomeUnknown(unknown_outcome, incarnation))
             }
-            answer => answer,
+            outcome => outcome,
         }
     }
 }
 
-impl Search<'_> {
+impl RoutedRequest<'_> {
     /// Switches to the latest layout. Clears `tried_nodes` if the layout has changed, because node indexes
     /// differ between layouts.
     ///
     /// The pinned node is not looked up again. If its address has changed, it has restarted and cannot
     /// recognize the write.
-    fn take_newest_layout(&mut self) {
+    fn refresh_routes(&mut self) {
         let newest = self.inner.routes();
         if !Arc::ptr_eq(&newest, &self.routes) {
-            (self.routes, self.tried) = (newest, Vec::new());
+            (self.routes, self.tried_nodes) = (newest, Vec::new());
         }
     }
 
     /// Returns the most preferred node that has not been tried. If all nodes have been tried, returns the
     /// most preferred one again.
-    fn next(&self) -> Option<(usize, Arc<Node>)> {
-        let failures = |node: &Node| node.health.failures(self.is_repeatable, || self.inner.since_start());
-        let (index, node) = self.routes.choose(self.place, self.spread, &self.tried, failures)?;
+    fn choose_next_node(&self) -> Option<(usize, Arc<NodePool>)> {
+        let failures =
+            |node: &NodePool| node.health.routing_penalty(self.can_retry_elsewhere, || self.inner.uptime());
+        let (index, node) =
+            self.routes.choose_node(self.target, self.round_robin_offset, &self.tried_nodes, failures)?;
         Some((index, Arc::clone(node)))
     }
 
     /// Returns true if the request may also be sent to a second node when the first seems unresponsive.
-    fn is_hedged(&self) -> bool {
-        is_harmless_twice(&self.call)
-            && self.settings.is_local
-            && self.pinned.is_none()
+    fn should_hedge(&self) -> bool {
+        is_safe_to_hedge(&self.request)
+            && self.settings.is_region_local
+            && self.pinned_node.is_none()
             && self.inner.config.retries_max > 0
     }
 }
 
-impl Inner {
+impl ClientInner {
     /// Makes one attempt at `node`, and updates the node's health. If `required_incarnation` is set, the
     /// request is sent only to that incarnation of the node.
-    async fn ask(
+    async fn attempt_at_node(
         &self,
-        node: &Node,
-        only_for: Option<u32>,
+        node: &NodePool,
+        required_incarnation: Option<u32>,
         call: &Call,
-        settings: Settings,
-    ) -> Result<Reply, Problem> {
-        let Some(pipeline) = node.pipeline() else {
-            return Err(Problem::of(Error::unavailable("no stream to the node is available")));
+        settings: RequestSettings,
+    ) -> Result<Reply, AttemptError> {
+        let Some(pipeline) = node.next_pipeline() else {
+            return Err(AttemptError::classify(Error::unavailable("no stream to the node is available")));
         };
-        let before = pipeline.answers();
-        let (give_up_at, timeout_ms) = self.attempt_window(settings);
-        let failure = match pipeline.call(call.clone(), only_for, timeout_ms, give_up_at).await {
+        let responses_before = pipeline.response_count();
+        let (attempt_deadline, timeout_ms) = self.attempt_deadline_and_timeout(settings);
+        let failure = match pipeline
+            .send_request(call.clone(), required_incarnation, timeout_ms, attempt_deadline)
+            .await
+        {
             Ok(Reply::Error(error)) => {
                 let error = from_wire(error);
-                if is_about_the_node(&error) {
-                    node.health.failed(self.since_start(), error.retry_after_ms());
+                if indicates_unhealthy_node(&error) {
+                    node.health.record_failure(self.uptime(), error.retry_after_ms());
                 }
                 return Err(match is_write(call) {
-                    true => Problem::of_write(error, pipeline.incarnation()),
-                    false => Problem::of(error),
+                    true => AttemptError::classify_write(error, pipeline.incarnation()),
+                    false => AttemptError::classify(error),
                 });
             }
             Ok(reply) => {
-                node.health.succeeded();
+                node.health.record_success();
                 return Ok(reply);
             }
             Err(failure) => failure,
         };
-        let problem = match failure {
-            Failure::Unknown(error) if is_write(call) => Problem::in_doubt(error, pipeline.incarnation()),
-            Failure::Unknown(error) | Failure::NotDone(error) => Problem::of(error),
+        let attempt_error = match failure {
+            PipelineError::OutcomeUnknown(error) if is_write(call) => {
+                AttemptError::classify_unanswered_write(error, pipeline.incarnation())
+            }
+            PipelineError::OutcomeUnknown(error) | PipelineError::NotExecuted(error) => {
+                AttemptError::classify(error)
+            }
         };
         // If the node responded to other requests in the meantime, it is slow on this request but not down.
-        let silent = pipeline.is_closed() || pipeline.answers() == before;
-        if silent && !matches!(problem, Problem::Final(_)) {
-            node.health.failed(self.since_start(), 0);
+        let is_unresponsive = pipeline.is_closed() || pipeline.response_count() == responses_before;
+        if is_unresponsive && !matches!(attempt_error, AttemptError::Final(_)) {
+            node.health.record_failure(self.uptime(), 0);
         }
-        Err(problem)
+        Err(attempt_error)
     }
 
     /// Returns the client's deadline for one attempt, and the slightly shorter timeout to send to the node,
     /// in milliseconds.
-    fn attempt_window(&self, settings: Settings) -> (Instant, u32) {
+    fn attempt_deadline_and_timeout(&self, settings: RequestSettings) -> (Instant, u32) {
         let now = runtime::now();
-        let whole = settings.deadline.saturating_duration_since(now);
-        let attempt = Duration::from_millis(self.config.attempt_timeout_ms.into());
-        let window = if settings.waits { whole } else { whole.min(attempt) };
+        let remaining = settings.deadline.saturating_duration_since(now);
+        let attempt_timeout = Duration::from_millis(self.config.attempt_timeout_ms.into());
+        let window = if settings.waits_for_replicas { remaining } else { remaining.min(attempt_timeout) };
         let window_ms = window.as_millis();
-        let told_ms = window_ms - (window_ms / 10).min(ANSWER_MARGIN_MS_MAX);
+        let node_timeout_ms = window_ms - (window_ms / 10).min(RESPONSE_MARGIN_MS_MAX);
         // Send at least 1, because 0 selects the node's default timeout.
-        (now + window, u32::try_from(told_ms).unwrap_or(u32::MAX).max(1))
+        (now + window, u32::try_from(node_timeout_ms).unwrap_or(u32::MAX).max(1))
     }
 }
 
@@ -199,13 +217,13 @@ fn is_write(call: &Call) -> bool {
 }
 
 /// Returns true if the error shows that the node cannot currently serve other requests either.
-fn is_about_the_node(error: &Error) -> bool {
+fn indicates_unhealthy_node(error: &Error) -> bool {
     matches!(error.reason(), "NOT_READY" | "OVERLOADED" | "STORE_FAILED")
 }
 
 /// Returns true if `changes` modifies no attributes, counters or sets. It may contain a login, because a
 /// repeated login has the same effect and yields the same ID.
-fn changes_no_content(changes: &Changes) -> bool {
+fn has_no_content_changes(changes: &Changes) -> bool {
     let Changes { set_attributes, remove_attributes, add_counters, change_sets, .. } = changes;
     set_attributes.is_empty()
         && remove_attributes.is_empty()
@@ -217,14 +235,14 @@ fn changes_no_content(changes: &Changes) -> bool {
 ///
 /// Logins are excluded. If a policy limits the number of sessions per principal, the duplicate could revoke
 /// the first session.
-fn is_harmless_twice(call: &Call) -> bool {
+fn is_safe_to_hedge(call: &Call) -> bool {
     match call {
         Call::Create(create) => {
             let logs_in = create.changes.as_ref().is_some_and(|changes| changes.set_auth.is_some());
-            !logs_in && may_be_repeated_elsewhere(call)
+            !logs_in && is_safe_to_retry_elsewhere(call)
         }
         Call::Rotate(_) => false,
-        call => may_be_repeated_elsewhere(call),
+        call => is_safe_to_retry_elsewhere(call),
     }
 }
 
@@ -232,11 +250,11 @@ fn is_harmless_twice(call: &Call) -> bool {
 ///
 /// Only the node that applied a write knows its idempotency key, so the write itself must be idempotent. A
 /// repeated `Create` with a generated ID is harmless, because it creates a separate session.
-fn may_be_repeated_elsewhere(call: &Call) -> bool {
+fn is_safe_to_retry_elsewhere(call: &Call) -> bool {
     match call {
         Call::Get(_) | Call::BatchGet(_) | Call::Touch(_) | Call::Revoke(_) | Call::Receipt(_) => true,
         Call::Create(create) => create.adopted_session_id.is_empty(),
-        Call::Rotate(rotate) => rotate.changes.as_ref().is_none_or(changes_no_content),
+        Call::Rotate(rotate) => rotate.changes.as_ref().is_none_or(has_no_content_changes),
         Call::Update(_) => false,
     }
 }

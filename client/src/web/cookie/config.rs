@@ -1,7 +1,7 @@
 //! The session cookie's configuration and its validation.
 
 use super::keys::CookieKeys;
-use crate::config::{ConfigError, check};
+use crate::config::{ConfigError, check_field};
 
 /// The longest `Max-Age` that browsers honor, in seconds: 400 days (RFC 6265bis).
 const MAX_AGE_S_MAX: u32 = 400 * 24 * 60 * 60;
@@ -110,51 +110,63 @@ impl CookieConfig {
     pub(super) fn allow_http_if(&mut self, is_debug_build: bool) {
         if is_debug_build {
             self.secure = false;
-            let prefix = [HOST_PREFIX, SECURE_PREFIX].into_iter().find(|prefix| self.begins_with(prefix));
+            let prefix = [HOST_PREFIX, SECURE_PREFIX].into_iter().find(|prefix| self.name_has_prefix(prefix));
             self.name.replace_range(..prefix.map_or(0, str::len), "");
         }
     }
 
     pub(in crate::web) fn validate(&self) -> Result<(), ConfigError> {
-        let name_ok = is_token(&self.name) && self.name.len() <= NAME_BYTES_MAX;
-        check("cookie.name", name_ok, "must be 1 to 128 letters, digits or any of !#$%&'*+-.^_`|~")?;
-        let path_ok = self.path.starts_with('/') && is_attribute(&self.path, PATH_BYTES_MAX);
-        check("cookie.path", path_ok, "must start with '/', contain no ';' and be at most 256 ASCII bytes")?;
-        let domain_ok = self.domain.as_deref().is_none_or(is_domain);
-        check("cookie.domain", domain_ok, "must be a host name, or omitted")?;
+        let name_ok = is_http_token(&self.name) && self.name.len() <= NAME_BYTES_MAX;
+        check_field("cookie.name", name_ok, "must be 1 to 128 letters, digits or any of !#$%&'*+-.^_`|~")?;
+        let path_ok = self.path.starts_with('/') && is_valid_attribute_value(&self.path, PATH_BYTES_MAX);
+        check_field(
+            "cookie.path",
+            path_ok,
+            "must start with '/', contain no ';' and be at most 256 ASCII bytes",
+        )?;
+        let domain_ok = self.domain.as_deref().is_none_or(is_valid_domain);
+        check_field("cookie.domain", domain_ok, "must be a host name, or omitted")?;
         self.check_prefixes()?;
-        let sent = self.same_site != SameSite::None || self.secure;
-        check("cookie.same_site", sent, "None requires secure, or browsers will reject the cookie")?;
-        let kept = self.max_age_s.is_none_or(|seconds| (1..=MAX_AGE_S_MAX).contains(&seconds));
-        check("cookie.max_age_s", kept, "must be 1 to 34560000 (400 days), or omitted")?;
-        check("cookie.token_bytes_max", self.token_bytes_max <= TOKEN_BYTES_MAX, "must be at most 1024")
+        let same_site_ok = self.same_site != SameSite::None || self.secure;
+        check_field(
+            "cookie.same_site",
+            same_site_ok,
+            "None requires secure, or browsers will reject the cookie",
+        )?;
+        let max_age_ok = self.max_age_s.is_none_or(|seconds| (1..=MAX_AGE_S_MAX).contains(&seconds));
+        check_field("cookie.max_age_s", max_age_ok, "must be 1 to 34560000 (400 days), or omitted")?;
+        check_field("cookie.token_bytes_max", self.token_bytes_max <= TOKEN_BYTES_MAX, "must be at most 1024")
     }
 
-    fn begins_with(&self, prefix: &str) -> bool {
+    fn name_has_prefix(&self, prefix: &str) -> bool {
         self.name.get(..prefix.len()).is_some_and(|start| start.eq_ignore_ascii_case(prefix))
     }
 
     fn check_prefixes(&self) -> Result<(), ConfigError> {
-        if self.begins_with(HOST_PREFIX) {
+        if self.name_has_prefix(HOST_PREFIX) {
             let whole_host = self.path == "/" && self.domain.is_none();
             let problem = "a __Host- name requires secure, the path / and no domain";
-            check("cookie.name", self.secure && whole_host, problem)?;
+            check_field("cookie.name", self.secure && whole_host, problem)?;
         }
-        check("cookie.name", self.secure || !self.begins_with(SECURE_PREFIX), "__Secure- requires secure")
+        check_field(
+            "cookie.name",
+            self.secure || !self.name_has_prefix(SECURE_PREFIX),
+            "__Secure- requires secure",
+        )
     }
 }
 
 /// Returns true if `text` is a token as defined by RFC 9110, which a cookie name must be.
-fn is_token(text: &str) -> bool {
+fn is_http_token(text: &str) -> bool {
     let allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&byte);
     !text.is_empty() && text.bytes().all(allowed)
 }
 
-fn is_attribute(text: &str, bytes_max: usize) -> bool {
+fn is_valid_attribute_value(text: &str, bytes_max: usize) -> bool {
     text.len() <= bytes_max && text.bytes().all(|byte| (b' '..=b'~').contains(&byte) && byte != b';')
 }
 
-fn is_domain(text: &str) -> bool {
+fn is_valid_domain(text: &str) -> bool {
     let allowed = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'.';
     !text.is_empty() && text.len() <= DOMAIN_BYTES_MAX && text.bytes().all(allowed)
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use cookie::Key;
 
-use crate::config::{ConfigError, check};
+use crate::config::{ConfigError, check_field};
 
 const KEY_BYTES_MIN: usize = 64;
 const KEYS_MAX: usize = 8;
@@ -43,25 +43,25 @@ impl CookieKeys {
     /// # Errors
     /// Fails if there are no keys or too many, or if a key is too short.
     pub fn new<K: AsRef<[u8]>>(keys: impl IntoIterator<Item = K>) -> Result<Self, ConfigError> {
-        let keys: Option<Vec<Key>> = keys.into_iter().map(|key| parse(key.as_ref())).collect();
+        let keys: Option<Vec<Key>> = keys.into_iter().map(|key| parse_key(key.as_ref())).collect();
         let keys = keys.unwrap_or_default();
         let problem = format!("must be 1 to {KEYS_MAX} keys of at least {KEY_BYTES_MIN} bytes each");
-        check("cookie.keys", (1..=KEYS_MAX).contains(&keys.len()), &problem)?;
+        check_field("cookie.keys", (1..=KEYS_MAX).contains(&keys.len()), &problem)?;
         Ok(Self(keys.into()))
     }
 
     /// Returns the newest key, which signs or encrypts new cookies.
-    pub(super) fn first(&self) -> Option<&Key> {
+    pub(super) fn newest(&self) -> Option<&Key> {
         self.0.first()
     }
 
     /// Returns all keys, newest first.
-    pub(super) fn all(&self) -> impl Iterator<Item = &Key> {
+    pub(super) fn newest_first(&self) -> impl Iterator<Item = &Key> {
         self.0.iter()
     }
 }
 
-fn parse(key: &[u8]) -> Option<Key> {
+fn parse_key(key: &[u8]) -> Option<Key> {
     Key::try_from(key.get(..KEY_BYTES_MIN)?).ok()
 }
 

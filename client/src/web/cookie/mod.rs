@@ -1,16 +1,16 @@
 //! The session cookie: its payload, signing and encryption, and HTTP headers.
 
 mod config;
-mod content;
+mod crypto;
 mod header;
 mod keys;
-mod seal;
+mod payload;
 
 pub use config::{CookieConfig, CookieMode, SameSite};
 pub use keys::CookieKeys;
 
-pub(super) use content::Content;
-pub(super) use header::{Shown, read, removal, set};
+pub(super) use header::{RequestCookie, read_session_cookies, removal_header, set_cookie_header};
+pub(super) use payload::CookiePayload;
 
 #[cfg(test)]
 mod tests;

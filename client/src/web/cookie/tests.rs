@@ -1,38 +1,40 @@
 use http::header::{COOKIE, HeaderMap, HeaderValue};
 use proptest::prelude::*;
 
-use super::content::Content;
-use super::header::parse;
-use super::{CookieConfig, CookieKeys, CookieMode, SameSite, read, removal, set};
+use super::header::parse_cookie_value;
+use super::payload::CookiePayload;
+use super::{
+    CookieConfig, CookieKeys, CookieMode, SameSite, read_session_cookies, removal_header, set_cookie_header,
+};
 use crate::config::ConfigError;
 use crate::model::CausalToken;
 
-const ID: &str = "AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA";
+const SESSION_ID: &str = "AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA";
 
-fn keys(first_bytes: &[u8]) -> CookieKeys {
-    CookieKeys::new(first_bytes.iter().map(|byte| [*byte; 64])).unwrap()
+fn test_keys(fill_bytes: &[u8]) -> CookieKeys {
+    CookieKeys::new(fill_bytes.iter().map(|byte| [*byte; 64])).unwrap()
 }
 
-fn modes(first_bytes: &[u8]) -> [CookieMode; 2] {
-    [CookieMode::Signed(keys(first_bytes)), CookieMode::Encrypted(keys(first_bytes))]
+fn signed_and_encrypted_modes(fill_bytes: &[u8]) -> [CookieMode; 2] {
+    [CookieMode::Signed(test_keys(fill_bytes)), CookieMode::Encrypted(test_keys(fill_bytes))]
 }
 
-fn with(mode: CookieMode) -> CookieConfig {
+fn config_with_mode(mode: CookieMode) -> CookieConfig {
     CookieConfig { mode, ..CookieConfig::default() }
 }
 
-fn content(token: &[u8]) -> Content {
-    Content { id: ID.into(), token: CausalToken::from_bytes(token.to_vec()) }
+fn payload_with_token(token: &[u8]) -> CookiePayload {
+    CookiePayload { id: SESSION_ID.into(), token: CausalToken::from_bytes(token.to_vec()) }
 }
 
 /// Returns the cookie value that the `Set-Cookie` header for `payload` contains.
-fn value(config: &CookieConfig, content: &Content) -> String {
-    let header = set(config, content).unwrap().to_str().unwrap().to_owned();
+fn cookie_value(config: &CookieConfig, payload: &CookiePayload) -> String {
+    let header = set_cookie_header(config, payload).unwrap().to_str().unwrap().to_owned();
     let (pair, _) = header.split_once(';').unwrap();
     pair.strip_prefix(&format!("{}=", config.name)).unwrap().to_owned()
 }
 
-fn refused(config: &CookieConfig) -> &'static str {
+fn rejected_field(config: &CookieConfig) -> &'static str {
     match config.validate() {
         Err(ConfigError::Invalid { field, .. }) => field,
         other => panic!("{other:?}"),
@@ -40,18 +42,18 @@ fn refused(config: &CookieConfig) -> &'static str {
 }
 
 #[test]
-fn the_default_is_the_strictest_that_browsers_know() {
-    let header = set(&CookieConfig::default(), &content(b"")).unwrap();
+fn default_cookie_is_host_only_secure_and_http_only() {
+    let header = set_cookie_header(&CookieConfig::default(), &payload_with_token(b"")).unwrap();
     assert!(header.is_sensitive());
-    let expected = format!("__Host-session={ID}; HttpOnly; SameSite=Lax; Secure; Path=/");
+    let expected = format!("__Host-session={SESSION_ID}; HttpOnly; SameSite=Lax; Secure; Path=/");
     assert_eq!(header.to_str().unwrap(), expected);
-    let removal = removal(&CookieConfig::default()).unwrap();
+    let removal = removal_header(&CookieConfig::default()).unwrap();
     let removal = removal.to_str().unwrap();
     assert!(removal.starts_with("__Host-session=; HttpOnly; SameSite=Lax; Secure; Path=/; Max-Age=0;"));
 }
 
 #[test]
-fn a_host_name_demands_what_browsers_demand() {
+fn enforces_host_and_secure_prefix_requirements() {
     assert_eq!(CookieConfig::default().validate(), Ok(()));
     let broken = [
         CookieConfig { secure: false, ..CookieConfig::default() },
@@ -60,13 +62,13 @@ fn a_host_name_demands_what_browsers_demand() {
         CookieConfig { name: "__hOST-x".into(), secure: false, ..CookieConfig::default() },
         CookieConfig { name: "__Secure-x".into(), secure: false, ..CookieConfig::default() },
     ];
-    assert!(broken.iter().all(|config| refused(config) == "cookie.name"));
+    assert!(broken.iter().all(|config| rejected_field(config) == "cookie.name"));
     let error = broken[0].validate().unwrap_err().to_string();
     assert_eq!(error, "cookie.name: a __Host- name requires secure, the path / and no domain");
 }
 
 #[test]
-fn plain_http_is_for_debug_builds_alone() {
+fn allows_plain_http_only_in_debug_builds() {
     for (name, bare) in [("__Host-session", "session"), ("__secure-Id", "Id"), ("sid", "sid")] {
         let strict = CookieConfig { name: name.into(), ..CookieConfig::default() };
         let mut released = strict.clone();
@@ -83,100 +85,117 @@ fn plain_http_is_for_debug_builds_alone() {
 fn every_field_is_checked() {
     let named = |name: &str| CookieConfig { name: name.into(), ..CookieConfig::default() };
     for name in ["", "a b", "a=b", "a;b", "ä", &"x".repeat(129)] {
-        assert_eq!(refused(&named(name)), "cookie.name");
+        assert_eq!(rejected_field(&named(name)), "cookie.name");
     }
     for path in ["", "shop", "/;x", "/\n"] {
-        assert_eq!(refused(&CookieConfig { path: path.into(), ..named("sid") }), "cookie.path");
+        assert_eq!(rejected_field(&CookieConfig { path: path.into(), ..named("sid") }), "cookie.path");
     }
     let domain = Some("a;b".to_owned());
-    assert_eq!(refused(&CookieConfig { domain, ..named("sid") }), "cookie.domain");
+    assert_eq!(rejected_field(&CookieConfig { domain, ..named("sid") }), "cookie.domain");
     let lax = CookieConfig { secure: false, same_site: SameSite::None, ..named("sid") };
-    assert_eq!(refused(&lax), "cookie.same_site");
+    assert_eq!(rejected_field(&lax), "cookie.same_site");
     for seconds in [0, 400 * 86_400 + 1] {
         let config = CookieConfig { max_age_s: Some(seconds), ..named("sid") };
-        assert_eq!(refused(&config), "cookie.max_age_s");
+        assert_eq!(rejected_field(&config), "cookie.max_age_s");
     }
     let large = CookieConfig { token_bytes_max: 1_025, ..named("sid") };
-    assert_eq!(refused(&large), "cookie.token_bytes_max");
+    assert_eq!(rejected_field(&large), "cookie.token_bytes_max");
 }
 
 #[test]
-fn keys_have_a_least_length_and_are_not_shown() {
+fn keys_are_validated_and_hidden_from_debug_output() {
     assert!(CookieKeys::new([[7; 63]]).is_err());
     assert!(CookieKeys::new(Vec::<Vec<u8>>::new()).is_err());
     assert!(CookieKeys::new(vec![[7_u8; 64]; 9]).is_err());
-    assert_eq!(format!("{:?}", with(CookieMode::Signed(keys(&[7, 8]))).mode), "Signed(CookieKeys(2))");
+    assert_eq!(
+        format!("{:?}", config_with_mode(CookieMode::Signed(test_keys(&[7, 8]))).mode),
+        "Signed(CookieKeys(2))"
+    );
 }
 
 #[test]
-fn the_largest_cookie_is_within_what_browsers_keep() {
+fn largest_cookie_fits_browser_size_limit() {
     let config = CookieConfig {
         name: "n".repeat(128),
         path: format!("/{}", "p".repeat(255)),
         domain: Some("d".repeat(253)),
         max_age_s: Some(400 * 86_400),
         token_bytes_max: 1_024,
-        mode: CookieMode::Encrypted(keys(&[1])),
+        mode: CookieMode::Encrypted(test_keys(&[1])),
         ..CookieConfig::default()
     };
     config.validate().unwrap();
-    assert!(set(&config, &content(&[0xff; 1_024])).unwrap().len() <= 4_096);
+    assert!(set_cookie_header(&config, &payload_with_token(&[0xff; 1_024])).unwrap().len() <= 4_096);
 }
 
 #[test]
-fn a_token_that_is_too_large_is_left_out() {
+fn omits_oversized_causal_token() {
     let config = CookieConfig { token_bytes_max: 3, ..CookieConfig::default() };
-    assert_eq!(value(&config, &content(b"abcd")), ID);
-    assert_eq!(value(&config, &content(b"abc")), format!("{ID}.YWJj"));
-    let shown = parse(&config, &format!("{ID}.YWJjZA")).unwrap();
-    assert_eq!(shown.content, content(b""));
+    assert_eq!(cookie_value(&config, &payload_with_token(b"abcd")), SESSION_ID);
+    assert_eq!(cookie_value(&config, &payload_with_token(b"abc")), format!("{SESSION_ID}.YWJj"));
+    let parsed = parse_cookie_value(&config, &format!("{SESSION_ID}.YWJjZA")).unwrap();
+    assert_eq!(parsed.payload, payload_with_token(b""));
 }
 
 #[test]
-fn only_what_a_node_minted_can_be_an_id() {
+fn rejects_malformed_session_ids() {
     let config = CookieConfig::default();
-    let wrong = ["", "short", &"A".repeat(44), &format!("{}!", &ID[1..]), &format!("{ID}.a?"), "A..B"];
-    assert!(wrong.iter().all(|value| parse(&config, value).is_none()));
-    assert!(parse(&config, &format!("{ID}.{}", "A".repeat(5_000))).is_none(), "too long");
+    let wrong = [
+        "",
+        "short",
+        &"A".repeat(44),
+        &format!("{}!", &SESSION_ID[1..]),
+        &format!("{SESSION_ID}.a?"),
+        "A..B",
+    ];
+    assert!(wrong.iter().all(|value| parse_cookie_value(&config, value).is_none()));
+    assert!(
+        parse_cookie_value(&config, &format!("{SESSION_ID}.{}", "A".repeat(5_000))).is_none(),
+        "too long"
+    );
 }
 
 #[test]
-fn an_older_key_opens_and_the_first_one_seals() {
-    for (before, (during, after)) in modes(&[1]).into_iter().zip(modes(&[2, 1]).into_iter().zip(modes(&[2])))
+fn accepts_old_key_and_reissues_with_newest_key() {
+    for (before, (during, after)) in signed_and_encrypted_modes(&[1])
+        .into_iter()
+        .zip(signed_and_encrypted_modes(&[2, 1]).into_iter().zip(signed_and_encrypted_modes(&[2])))
     {
-        let (before, during, after) = (with(before), with(during), with(after));
-        let first = value(&before, &content(b"t"));
-        let shown = parse(&during, &first).unwrap();
-        assert!(shown.outdated && shown.content == content(b"t"));
-        assert!(parse(&after, &first).is_none(), "the old key is gone");
-        let second = value(&during, &shown.content);
-        assert!(!parse(&after, &second).unwrap().outdated);
+        let before = config_with_mode(before);
+        let during = config_with_mode(during);
+        let after = config_with_mode(after);
+        let first = cookie_value(&before, &payload_with_token(b"t"));
+        let parsed = parse_cookie_value(&during, &first).unwrap();
+        assert!(parsed.uses_old_key && parsed.payload == payload_with_token(b"t"));
+        assert!(parse_cookie_value(&after, &first).is_none(), "the old key is gone");
+        let second = cookie_value(&during, &parsed.payload);
+        assert!(!parse_cookie_value(&after, &second).unwrap().uses_old_key);
     }
 }
 
 #[test]
-fn one_mode_does_not_open_what_another_made() {
-    let [signed, encrypted] = modes(&[1]).map(with);
+fn rejects_cookie_from_another_mode() {
+    let [signed, encrypted] = signed_and_encrypted_modes(&[1]).map(config_with_mode);
     let plain = CookieConfig::default();
-    for (maker, opener) in
+    for (writer, reader) in
         [(&signed, &encrypted), (&encrypted, &signed), (&plain, &signed), (&plain, &encrypted)]
     {
-        assert!(parse(opener, &value(maker, &content(b""))).is_none());
+        assert!(parse_cookie_value(reader, &cookie_value(writer, &payload_with_token(b""))).is_none());
     }
-    assert!(!value(&encrypted, &content(b"")).contains(ID));
+    assert!(!cookie_value(&encrypted, &payload_with_token(b"")).contains(SESSION_ID));
 }
 
 #[test]
-fn the_first_cookie_that_opens_counts() {
-    let [config, _] = modes(&[1]).map(with);
-    let sealed = value(&config, &content(b""));
+fn finds_valid_cookie_among_malformed_and_forged_ones() {
+    let [config, _] = signed_and_encrypted_modes(&[1]).map(config_with_mode);
+    let signed = cookie_value(&config, &payload_with_token(b""));
     let mut headers = HeaderMap::new();
     headers.append(COOKIE, HeaderValue::from_bytes(b"\xff").unwrap());
     headers.append(COOKIE, HeaderValue::from_static("a=1; __Host-session=planted; ;;=;"));
-    let line = [b"b=\xff\xfe; __Host-session=", sealed.as_bytes()].concat();
+    let line = [b"b=\xff\xfe; __Host-session=", signed.as_bytes()].concat();
     headers.append(COOKIE, HeaderValue::from_bytes(&line).unwrap());
-    let shown = read(&config, &headers);
-    assert_eq!((shown.len(), &shown[0].content), (1, &content(b"")));
+    let cookies = read_session_cookies(&config, &headers);
+    assert_eq!((cookies.len(), &cookies[0].payload), (1, &payload_with_token(b"")));
 }
 
 proptest! {
@@ -184,36 +203,36 @@ proptest! {
     fn any_header_is_read_without_a_panic(bytes in proptest::collection::vec(any::<u8>(), 0..300)) {
         let Ok(header) = HeaderValue::from_bytes(&bytes) else { return Ok(()) };
         let headers = HeaderMap::from_iter([(COOKIE, header)]);
-        for mode in modes(&[1]).into_iter().chain([CookieMode::Plain]) {
-            prop_assert!(read(&with(mode), &headers).is_empty());
+        for mode in signed_and_encrypted_modes(&[1]).into_iter().chain([CookieMode::Plain]) {
+            prop_assert!(read_session_cookies(&config_with_mode(mode), &headers).is_empty());
         }
     }
 
     #[test]
     fn any_value_is_parsed_without_a_panic(value in ".{0,200}") {
-        for mode in modes(&[1]).into_iter().chain([CookieMode::Plain]) {
-            prop_assert!(parse(&with(mode), &value).is_none());
+        for mode in signed_and_encrypted_modes(&[1]).into_iter().chain([CookieMode::Plain]) {
+            prop_assert!(parse_cookie_value(&config_with_mode(mode), &value).is_none());
         }
     }
 
     #[test]
-    fn what_is_set_is_read(token in proptest::collection::vec(any::<u8>(), 0..=512)) {
-        for mode in modes(&[1]).into_iter().chain([CookieMode::Plain]) {
-            let config = with(mode);
-            let shown = parse(&config, &value(&config, &content(&token))).unwrap();
-            prop_assert!(shown.content == content(&token) && !shown.outdated);
+    fn cookie_survives_round_trip(token in proptest::collection::vec(any::<u8>(), 0..=512)) {
+        for mode in signed_and_encrypted_modes(&[1]).into_iter().chain([CookieMode::Plain]) {
+            let config = config_with_mode(mode);
+            let shown = parse_cookie_value(&config, &cookie_value(&config, &payload_with_token(&token))).unwrap();
+            prop_assert!(shown.payload == payload_with_token(&token) && !shown.uses_old_key);
         }
     }
 
     #[test]
     fn a_forged_cookie_is_never_accepted(at in 0_usize..1_000, flipped in 1_u8..128) {
-        for config in modes(&[1]).map(with) {
-            let sealed = value(&config, &content(b"token"));
+        for config in signed_and_encrypted_modes(&[1]).map(config_with_mode) {
+            let sealed = cookie_value(&config, &payload_with_token(b"token"));
             let mut forged = sealed.clone().into_bytes();
             let at = at % forged.len();
             forged[at] ^= flipped;
             let Ok(forged) = String::from_utf8(forged) else { continue };
-            prop_assert!(parse(&config, &forged).is_none(), "byte {at}");
+            prop_assert!(parse_cookie_value(&config, &forged).is_none(), "byte {at}");
         }
     }
 }

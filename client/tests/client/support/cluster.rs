@@ -11,56 +11,57 @@ use sojourn_proto::session::v1::session_service_server::SessionServiceServer;
 use tokio::sync::{mpsc, watch};
 use tonic::transport::Server;
 
-use super::certificates::Authority;
-use super::network::{MemoryNetwork, Secure, acceptor};
-use super::node::{Behaviour, FakeNode, Observed};
-use super::sessions::Sessions;
+use super::certificates::TestCa;
+use super::network::{MemoryNetwork, TlsConnection, tls_acceptor};
+use super::node::{Behavior, FakeNode, FakeNodeState};
+use super::sessions::FakeSessionStore;
 
 /// A node's region and name. The node's address is `name:1`.
-pub(crate) type NodeAt = (&'static str, &'static str);
+pub(crate) type NodeSpec = (&'static str, &'static str);
 
-const PARTITIONS: u32 = 4;
+const PARTITION_COUNT: u32 = 4;
 
 /// A cluster of fake nodes that all share one session store.
 pub(crate) struct Cluster {
-    pub(crate) authority: Authority,
+    pub(crate) ca: TestCa,
     network: MemoryNetwork,
     layout: watch::Sender<Layout>,
     nodes: Vec<FakeNode>,
-    sessions: Arc<Sessions>,
+    sessions: Arc<FakeSessionStore>,
 }
 
 impl Cluster {
     /// Starts the given nodes. Every partition lists them as its replicas, in the given order of preference.
-    pub(crate) fn start(nodes: &[NodeAt]) -> Self {
-        let (authority, network) = (Authority::new(), MemoryNetwork::default());
+    pub(crate) fn start(nodes: &[NodeSpec]) -> Self {
+        let ca = TestCa::new();
+        let network = MemoryNetwork::default();
         let members: Vec<Member> =
-            (1..).zip(nodes).map(|(replica_id, node)| member(replica_id, *node)).collect();
-        let (layout, follow) = watch::channel(layout_of(1, &members));
-        let sessions = Arc::new(Sessions::default());
+            (1..).zip(nodes).map(|(replica_id, node)| build_member(replica_id, *node)).collect();
+        let (layout, layout_receiver) = watch::channel(build_layout(1, &members));
+        let sessions = Arc::new(FakeSessionStore::default());
         let started = members.into_iter().map(|member| {
             let node = FakeNode {
                 member,
-                observed: Arc::new(Observed::default()),
+                state: Arc::new(FakeNodeState::default()),
                 sessions: sessions.clone(),
-                layout: follow.clone(),
+                layout: layout_receiver.clone(),
             };
-            serve(node.clone(), &authority, &network);
+            spawn_server(node.clone(), &ca, &network);
             node
         });
         let nodes = started.collect();
-        Self { authority, network, layout, nodes, sessions }
+        Self { ca, network, layout, nodes, sessions }
     }
 
     /// Returns the session store that all nodes share.
-    pub(crate) fn sessions(&self) -> &Sessions {
+    pub(crate) fn sessions(&self) -> &FakeSessionStore {
         &self.sessions
     }
 
     /// Returns a client configuration that connects to the node `seed`, with a short backoff and attempt
     /// timeout.
     pub(crate) fn config(&self, seed: &str) -> ClientConfig {
-        let identity = self.authority.issue("sojourn://dev/client/test");
+        let identity = self.ca.issue("sojourn://dev/client/test");
         let mut config = ClientConfig::new([format!("{seed}:1")], "dev", identity);
         (config.backoff_base_ms, config.attempt_timeout_ms) = (1, 200);
         config
@@ -75,64 +76,71 @@ impl Cluster {
         Client::connect_with(config, Environment::simulated(self.connector(), 7)).await
     }
 
-    pub(crate) fn behave(&self, name: &str, behaviour: Behaviour) {
-        *self.seen(name).behaviour.lock().unwrap() = behaviour;
+    pub(crate) fn set_behavior(&self, name: &str, behavior: Behavior) {
+        *self.node_state(name).behavior.lock().unwrap() = behavior;
     }
 
     /// Simulates a node crash: breaks the node's connections and rejects new ones.
     pub(crate) fn kill(&self, name: &str) {
-        self.network.cut(&format!("{name}:1"));
+        self.network.disconnect(&format!("{name}:1"));
     }
 
-    pub(crate) fn seen(&self, name: &str) -> &Observed {
+    pub(crate) fn node_state(&self, name: &str) -> &FakeNodeState {
         let node = self.nodes.iter().find(|node| node.member.name == name).unwrap();
-        &node.observed
+        &node.state
     }
 
-    pub(crate) fn calls(&self, name: &str) -> Vec<Call> {
-        self.seen(name).calls.lock().unwrap().clone()
+    pub(crate) fn received_requests(&self, name: &str) -> Vec<Call> {
+        self.node_state(name).requests.lock().unwrap().clone()
     }
 
     pub(crate) fn open_streams(&self) -> usize {
-        self.nodes.iter().map(|node| node.observed.open_streams.load(Ordering::SeqCst)).sum()
+        self.nodes.iter().map(|node| node.state.open_streams.load(Ordering::SeqCst)).sum()
     }
 
     /// Publishes a layout that contains only the named nodes.
-    pub(crate) fn publish(&self, version: u64, names: &[&str]) {
+    pub(crate) fn publish_layout(&self, version: u64, names: &[&str]) {
         let members = self.nodes.iter().map(|node| node.member.clone());
         let members: Vec<Member> = members.filter(|member| names.contains(&member.name.as_str())).collect();
-        self.layout.send_replace(layout_of(version, &members));
+        self.layout.send_replace(build_layout(version, &members));
     }
 }
 
 /// Spawns a gRPC server for `node`, which runs until the node's address is disconnected.
-fn serve(node: FakeNode, authority: &Authority, network: &MemoryNetwork) {
+fn spawn_server(node: FakeNode, authority: &TestCa, network: &MemoryNetwork) {
     let uri = format!("sojourn://dev/node/{}/{}", node.member.region, node.member.name);
-    let (acceptor, mut incoming) = (acceptor(&authority.issue(&uri)), network.listen(&node.member.address));
+    let acceptor = tls_acceptor(&authority.issue(&uri));
+    let mut incoming = network.listen(&node.member.address);
     tokio::spawn(async move {
-        let (sender, secure) = mpsc::unbounded_channel();
+        let (sender, tls_streams) = mpsc::unbounded_channel();
         let accepting = async {
             while let Some(stream) = incoming.recv().await {
                 if let Ok(stream) = acceptor.accept(stream).await {
-                    drop(sender.send(Ok::<_, std::io::Error>(Secure(stream))));
+                    drop(sender.send(Ok::<_, std::io::Error>(TlsConnection(stream))));
                 }
             }
         };
         let serving = Server::builder()
             .add_service(SessionServiceServer::new(node.clone()))
             .add_service(ClusterServiceServer::new(node))
-            .serve_with_incoming(tokio_stream::wrappers::UnboundedReceiverStream::new(secure));
+            .serve_with_incoming(tokio_stream::wrappers::UnboundedReceiverStream::new(tls_streams));
         tokio::select! { () = accepting => {}, _ = serving => {} }
     });
 }
 
-fn member(replica_id: u32, (region, name): NodeAt) -> Member {
+fn build_member(replica_id: u32, (region, name): NodeSpec) -> Member {
     let (name, region, address) = (name.to_owned(), region.to_owned(), format!("{name}:1"));
     Member { replica_id, name, region, address, weight: 1, ..Member::default() }
 }
 
-fn layout_of(version: u64, members: &[Member]) -> Layout {
+fn build_layout(version: u64, members: &[Member]) -> Layout {
     let replica_ids = members.iter().map(|member| member.replica_id).collect();
-    let partitions = vec![PartitionReplicas { replica_ids }; PARTITIONS as usize];
-    Layout { version, partition_count: PARTITIONS, nodes: members.to_vec(), partitions, ..Layout::default() }
+    let partitions = vec![PartitionReplicas { replica_ids }; PARTITION_COUNT as usize];
+    Layout {
+        version,
+        partition_count: PARTITION_COUNT,
+        nodes: members.to_vec(),
+        partitions,
+        ..Layout::default()
+    }
 }

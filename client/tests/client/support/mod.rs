@@ -6,18 +6,20 @@ mod network;
 mod node;
 mod sessions;
 
-pub(crate) use certificates::Authority;
-pub(crate) use cluster::{Cluster, NodeAt};
-pub(crate) use node::Behaviour;
+pub(crate) use certificates::TestCa;
+pub(crate) use cluster::{Cluster, NodeSpec};
+pub(crate) use node::Behavior;
 
 use std::time::Duration;
 
 /// Polls until the condition is true. Panics after ten seconds.
-pub(crate) async fn eventually(what: &str, holds: impl Fn() -> bool) {
+pub(crate) async fn eventually(description: &str, condition: impl Fn() -> bool) {
     let waiting = async {
-        while !holds() {
+        while !condition() {
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
     };
-    tokio::time::timeout(Duration::from_secs(10), waiting).await.unwrap_or_else(|_| panic!("never: {what}"));
+    tokio::time::timeout(Duration::from_secs(10), waiting)
+        .await
+        .unwrap_or_else(|_| panic!("never: {description}"));
 }

@@ -27,7 +27,7 @@ pub(crate) struct MemoryNetwork {
     listeners: Arc<Mutex<BTreeMap<String, mpsc::UnboundedSender<DuplexStream>>>>,
     /// The tasks that copy the bytes of each connection, by listener address. Aborting a task breaks its
     /// connection.
-    cables: Arc<Mutex<BTreeMap<String, Vec<AbortHandle>>>>,
+    copy_tasks: Arc<Mutex<BTreeMap<String, Vec<AbortHandle>>>>,
 }
 
 impl MemoryNetwork {
@@ -38,10 +38,10 @@ impl MemoryNetwork {
     }
 
     /// Breaks all connections to `address` and rejects new ones.
-    pub(crate) fn cut(&self, address: &str) {
+    pub(crate) fn disconnect(&self, address: &str) {
         self.listeners.lock().unwrap().remove(address);
-        let cables = self.cables.lock().unwrap().remove(address);
-        cables.into_iter().flatten().for_each(|cable| cable.abort());
+        let tasks = self.copy_tasks.lock().unwrap().remove(address);
+        tasks.into_iter().flatten().for_each(|task| task.abort());
     }
 }
 
@@ -50,31 +50,32 @@ impl Connector for MemoryNetwork {
         Box::pin(async move {
             let refused = || io::Error::new(io::ErrorKind::ConnectionRefused, "nobody listens");
             let listener = self.listeners.lock().unwrap().get(authority).cloned().ok_or_else(refused)?;
-            let (ours, mut near) = tokio::io::duplex(BUFFER_BYTES);
-            let (mut far, theirs) = tokio::io::duplex(BUFFER_BYTES);
+            let (client_stream, mut client_relay) = tokio::io::duplex(BUFFER_BYTES);
+            let (mut server_relay, server_stream) = tokio::io::duplex(BUFFER_BYTES);
             // Relay the bytes through a task, so that a test can break the connection by aborting the task.
-            let cable = tokio::spawn(async move { copy_bidirectional(&mut near, &mut far).await });
-            let mut cables = self.cables.lock().unwrap();
-            cables.entry(authority.to_owned()).or_default().push(cable.abort_handle());
-            listener.send(theirs).map_err(|_| refused())?;
-            Ok(Box::new(ours) as Box<dyn Connection>)
+            let copy_task =
+                tokio::spawn(async move { copy_bidirectional(&mut client_relay, &mut server_relay).await });
+            let mut tasks = self.copy_tasks.lock().unwrap();
+            tasks.entry(authority.to_owned()).or_default().push(copy_task.abort_handle());
+            listener.send(server_stream).map_err(|_| refused())?;
+            Ok(Box::new(client_stream) as Box<dyn Connection>)
         })
     }
 }
 
 /// Builds a TLS 1.3 acceptor that requires a client certificate from the CA in `identity`.
-pub(crate) fn acceptor(identity: &TlsConfig) -> TlsAcceptor {
+pub(crate) fn tls_acceptor(identity: &TlsConfig) -> TlsAcceptor {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_slice(identity.ca_pem.as_bytes()).unwrap()).unwrap();
-    let clients =
+    let client_verifier =
         WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider.clone()).build().unwrap();
     let chain = vec![CertificateDer::from_pem_slice(identity.cert_pem.as_bytes()).unwrap()];
     let key = PrivateKeyDer::from_pem_slice(identity.key_pem.as_bytes()).unwrap();
     let mut config = rustls::ServerConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&rustls::version::TLS13])
         .unwrap()
-        .with_client_cert_verifier(clients)
+        .with_client_cert_verifier(client_verifier)
         .with_single_cert(chain, key)
         .unwrap();
     config.alpn_protocols = vec![b"h2".to_vec()];
@@ -82,15 +83,15 @@ pub(crate) fn acceptor(identity: &TlsConfig) -> TlsAcceptor {
 }
 
 /// A TLS stream wrapper that implements `Connected`, as tonic's server requires.
-pub(crate) struct Secure(pub(crate) TlsStream<DuplexStream>);
+pub(crate) struct TlsConnection(pub(crate) TlsStream<DuplexStream>);
 
-impl Connected for Secure {
+impl Connected for TlsConnection {
     type ConnectInfo = ();
 
     fn connect_info(&self) {}
 }
 
-impl AsyncRead for Secure {
+impl AsyncRead for TlsConnection {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -100,7 +101,7 @@ impl AsyncRead for Secure {
     }
 }
 
-impl AsyncWrite for Secure {
+impl AsyncWrite for TlsConnection {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.0).poll_write(cx, buf)
     }

@@ -20,43 +20,43 @@ use tokio::sync::watch;
 use tokio_stream::wrappers::WatchStream;
 use tonic::{Code, Request, Response, Status, Streaming};
 
-use super::sessions::{Sessions, error};
+use super::sessions::{FakeSessionStore, build_error};
 
 /// How a fake node responds to requests.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Behaviour {
+pub(crate) enum Behavior {
     #[default]
-    Answer,
+    Normal,
     /// Accepts requests but never responds.
-    Silent,
+    Unresponsive,
     /// Rejects all requests with `NOT_READY`.
     NotReady,
     /// Applies the next request, but breaks the stream before responding. Behaves normally afterward.
-    BreakOnce,
+    BreakStreamOnce,
     /// Applies the next request, but breaks the stream before responding. Rejects all later requests with
     /// `NOT_READY`.
-    BreakThenNotReady,
+    BreakStreamThenNotReady,
     /// Applies the next request, breaks the stream before responding, and simulates a restart. Behaves
     /// normally afterward.
-    BreakThenRestart,
+    BreakStreamThenRestart,
     /// Rejects revocations with `NOT_READY`, and serves all other requests.
-    NoRevocation,
+    RejectRevocations,
     /// Rejects rotations with `NOT_READY`, and serves all other requests.
-    NoRotation,
+    RejectRotations,
     /// Simulates replication lag: reads that carry a causal token fail with `NOT_YET`.
-    Behind,
+    Lagging,
     /// Simulates a network partition from region `us`: all requests fail with `NOT_YET` and list `us` as
     /// unreachable.
-    CutOff,
+    Partitioned,
 }
 
 /// A fake node's current behavior, and a record of the traffic that it has received.
 #[derive(Default)]
-pub(crate) struct Observed {
-    pub(crate) behaviour: Mutex<Behaviour>,
-    pub(crate) calls: Mutex<Vec<Call>>,
-    pub(crate) messages: AtomicUsize,
-    pub(crate) streams: AtomicUsize,
+pub(crate) struct FakeNodeState {
+    pub(crate) behavior: Mutex<Behavior>,
+    pub(crate) requests: Mutex<Vec<Call>>,
+    pub(crate) messages_received: AtomicUsize,
+    pub(crate) streams_opened_total: AtomicUsize,
     pub(crate) layout_watches: AtomicUsize,
     pub(crate) open_streams: AtomicUsize,
     /// The number of simulated restarts, which the node reports as its incarnation.
@@ -66,15 +66,15 @@ pub(crate) struct Observed {
 #[derive(Clone)]
 pub(crate) struct FakeNode {
     pub(crate) member: Member,
-    pub(crate) observed: Arc<Observed>,
-    pub(crate) sessions: Arc<Sessions>,
+    pub(crate) state: Arc<FakeNodeState>,
+    pub(crate) sessions: Arc<FakeSessionStore>,
     pub(crate) layout: watch::Receiver<Layout>,
 }
 
 /// Decrements the node's count of open streams when dropped.
-struct Open(Arc<Observed>);
+struct OpenStreamGuard(Arc<FakeNodeState>);
 
-impl Drop for Open {
+impl Drop for OpenStreamGuard {
     fn drop(&mut self) {
         self.0.open_streams.fetch_sub(1, Ordering::SeqCst);
     }
@@ -83,83 +83,87 @@ impl Drop for Open {
 impl FakeNode {
     /// Handles one pipeline message. The replies are in reverse order, to show that the client does not rely
     /// on their order.
-    fn replies(&self, request: PipelineRequest) -> Result<PipelineResponse, Status> {
-        self.observed.messages.fetch_add(1, Ordering::SeqCst);
-        let behaviour = *self.observed.behaviour.lock().unwrap();
+    fn handle_message(&self, request: PipelineRequest) -> Result<PipelineResponse, Status> {
+        self.state.messages_received.fetch_add(1, Ordering::SeqCst);
+        let behavior = *self.state.behavior.lock().unwrap();
         let mut replies = Vec::new();
         for call in request.calls.into_iter().rev() {
-            let (id, call) = (call.id, call.call.unwrap());
-            self.observed.calls.lock().unwrap().push(call.clone());
-            let reply = match behaviour {
-                Behaviour::Silent => continue,
-                Behaviour::NotReady => Reply::Error(error(Code::Unavailable, "NOT_READY")),
-                Behaviour::NoRevocation if matches!(call, Call::Revoke(_)) => {
-                    Reply::Error(error(Code::Unavailable, "NOT_READY"))
+            let id = call.id;
+            let call = call.call.unwrap();
+            self.state.requests.lock().unwrap().push(call.clone());
+            let reply = match behavior {
+                Behavior::Unresponsive => continue,
+                Behavior::NotReady => Reply::Error(build_error(Code::Unavailable, "NOT_READY")),
+                Behavior::RejectRevocations if matches!(call, Call::Revoke(_)) => {
+                    Reply::Error(build_error(Code::Unavailable, "NOT_READY"))
                 }
-                Behaviour::NoRotation if matches!(call, Call::Rotate(_)) => {
-                    Reply::Error(error(Code::Unavailable, "NOT_READY"))
+                Behavior::RejectRotations if matches!(call, Call::Rotate(_)) => {
+                    Reply::Error(build_error(Code::Unavailable, "NOT_READY"))
                 }
-                Behaviour::Behind if shows_token(&call) => Reply::Error(error(Code::Unavailable, "NOT_YET")),
-                Behaviour::CutOff => Reply::Error(v1::Error {
+                Behavior::Lagging if is_read_with_causal_token(&call) => {
+                    Reply::Error(build_error(Code::Unavailable, "NOT_YET"))
+                }
+                Behavior::Partitioned => Reply::Error(v1::Error {
                     metadata: [("unasked_regions".to_owned(), "us".to_owned())].into(),
-                    ..error(Code::Unavailable, "NOT_YET")
+                    ..build_error(Code::Unavailable, "NOT_YET")
                 }),
-                Behaviour::NoRevocation
-                | Behaviour::NoRotation
-                | Behaviour::Behind
-                | Behaviour::Answer
-                | Behaviour::BreakOnce
-                | Behaviour::BreakThenRestart
-                | Behaviour::BreakThenNotReady => self.sessions.answer(call),
+                Behavior::RejectRevocations
+                | Behavior::RejectRotations
+                | Behavior::Lagging
+                | Behavior::Normal
+                | Behavior::BreakStreamOnce
+                | Behavior::BreakStreamThenRestart
+                | Behavior::BreakStreamThenNotReady => self.sessions.handle_request(call),
             };
             replies.push(PipelineReply { id, reply: Some(reply) });
         }
-        let next = match behaviour {
-            Behaviour::BreakOnce => Some(Behaviour::Answer),
-            Behaviour::BreakThenNotReady => Some(Behaviour::NotReady),
-            Behaviour::BreakThenRestart => {
-                self.observed.restarts.fetch_add(1, Ordering::SeqCst);
-                Some(Behaviour::Answer)
+        let next = match behavior {
+            Behavior::BreakStreamOnce => Some(Behavior::Normal),
+            Behavior::BreakStreamThenNotReady => Some(Behavior::NotReady),
+            Behavior::BreakStreamThenRestart => {
+                self.state.restarts.fetch_add(1, Ordering::SeqCst);
+                Some(Behavior::Normal)
             }
             _ => None,
         };
         if let Some(next) = next {
-            *self.observed.behaviour.lock().unwrap() = next;
+            *self.state.behavior.lock().unwrap() = next;
             return Err(Status::unavailable("broken by a test"));
         }
         Ok(PipelineResponse { replies })
     }
 }
 
-fn shows_token(call: &Call) -> bool {
+fn is_read_with_causal_token(call: &Call) -> bool {
     let Call::Get(request) = call else { return false };
     request.options.as_ref().is_some_and(|options| !options.causal_token.is_empty())
 }
 
-type Responses<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
+type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 #[tonic::async_trait]
 impl SessionService for FakeNode {
-    type PipelineStream = Responses<PipelineResponse>;
+    type PipelineStream = ResponseStream<PipelineResponse>;
 
     async fn pipeline(
         &self,
         request: Request<Streaming<PipelineRequest>>,
     ) -> Result<Response<Self::PipelineStream>, Status> {
-        self.observed.streams.fetch_add(1, Ordering::SeqCst);
-        self.observed.open_streams.fetch_add(1, Ordering::SeqCst);
-        let (node, open) = (self.clone(), Open(self.observed.clone()));
-        let state = (request.into_inner(), node, open);
-        let answers = stream::unfold(Some(state), |state| async move {
-            let (mut requests, node, open) = state?;
+        self.state.streams_opened_total.fetch_add(1, Ordering::SeqCst);
+        self.state.open_streams.fetch_add(1, Ordering::SeqCst);
+        let node = self.clone();
+        let guard = OpenStreamGuard(self.state.clone());
+        let state = (request.into_inner(), node, guard);
+        let responses = stream::unfold(Some(state), |state| async move {
+            let (mut requests, node, guard) = state?;
             let request = requests.message().await.ok().flatten()?;
-            match node.replies(request) {
-                Ok(response) => Some((Ok(response), Some((requests, node, open)))),
+            match node.handle_message(request) {
+                Ok(response) => Some((Ok(response), Some((requests, node, guard)))),
                 Err(status) => Some((Err(status), None)),
             }
         });
-        let mut response = Response::new(Box::pin(answers) as Self::PipelineStream);
-        let incarnation = self.observed.restarts.load(Ordering::SeqCst);
+        let mut response = Response::new(Box::pin(responses) as Self::PipelineStream);
+        let incarnation = self.state.restarts.load(Ordering::SeqCst);
         response.metadata_mut().insert(metadata::INCARNATION, incarnation.into());
         Ok(response)
     }
@@ -202,7 +206,7 @@ impl SessionService for FakeNode {
 
 #[tonic::async_trait]
 impl ClusterService for FakeNode {
-    type WatchLayoutStream = Responses<Layout>;
+    type WatchLayoutStream = ResponseStream<Layout>;
 
     async fn get_status(&self, _: Request<GetStatusRequest>) -> Result<Response<GetStatusResponse>, Status> {
         let node = Some(self.member.clone());
@@ -225,7 +229,7 @@ impl ClusterService for FakeNode {
         &self,
         _: Request<WatchLayoutRequest>,
     ) -> Result<Response<Self::WatchLayoutStream>, Status> {
-        self.observed.layout_watches.fetch_add(1, Ordering::SeqCst);
+        self.state.layout_watches.fetch_add(1, Ordering::SeqCst);
         Ok(Response::new(Box::pin(WatchStream::new(self.layout.clone()).map(Ok))))
     }
 

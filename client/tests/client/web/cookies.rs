@@ -2,121 +2,125 @@
 
 use sojourn_client::web::{CookieKeys, CookieMode, SessionConfig, SessionLayer};
 
-use super::{site, site_with};
-use crate::browser::{Browser, app};
+use super::{start_site, start_site_with};
+use crate::browser::{Browser, build_app};
 
-fn keys(first_bytes: &[u8]) -> CookieKeys {
-    CookieKeys::new(first_bytes.iter().map(|byte| [*byte; 64])).unwrap()
+fn cookie_keys(fill_bytes: &[u8]) -> CookieKeys {
+    CookieKeys::new(fill_bytes.iter().map(|byte| [*byte; 64])).unwrap()
 }
 
 #[tokio::test]
-async fn by_default_the_cookie_is_a_host_cookie_with_a_token() {
-    let site = site().await;
-    let answer = Browser::default().ask(&site.app, "/set/theme/dark").await;
-    let set = answer.set_cookie.unwrap();
-    assert!(set.starts_with("__Host-session=AAAA"), "{set}");
-    assert!(set.ends_with("; HttpOnly; SameSite=Lax; Secure; Path=/"), "{set}");
-    assert!(set.contains(".dA;"), "the fake's token is t: {set}");
+async fn default_cookie_has_host_prefix_and_causal_token() {
+    let site = start_site().await;
+    let response = Browser::default().visit(&site.app, "/set/theme/dark").await;
+    let header = response.set_cookie.unwrap();
+    assert!(header.starts_with("__Host-session=AAAA"), "{header}");
+    assert!(header.ends_with("; HttpOnly; SameSite=Lax; Secure; Path=/"), "{header}");
+    assert!(header.contains(".dA;"), "the fake's token is t: {header}");
 }
 
 #[tokio::test]
-async fn no_id_is_taken_over_from_a_cookie() {
-    let site = site().await;
-    let planted = "C".repeat(42) + "A";
-    for value in [planted.as_str(), "short", "", "..", "a b"] {
+async fn never_adopts_session_id_from_cookie() {
+    let site = start_site().await;
+    let attacker_id = "C".repeat(42) + "A";
+    for value in [attacker_id.as_str(), "short", "", "..", "a b"] {
         let mut browser = Browser { cookie: Some(format!("__Host-session={value}")) };
-        let answer = browser.ask(&site.app, "/set/theme/dark").await;
-        assert_eq!((answer.status.as_u16(), answer.body.as_str()), (200, "dark"), "{value}");
-        assert_ne!(browser.value(), value);
-        assert_ne!(browser.id().reveal(), planted);
+        let response = browser.visit(&site.app, "/set/theme/dark").await;
+        assert_eq!((response.status.as_u16(), response.body.as_str()), (200, "dark"), "{value}");
+        assert_ne!(browser.cookie_value(), value);
+        assert_ne!(browser.session_id().reveal(), attacker_id);
     }
-    assert!(site.client.get("shop", &planted.as_str().into()).await.is_err());
+    assert!(site.client.get("shop", &attacker_id.as_str().into()).await.is_err());
 }
 
 #[tokio::test]
-async fn a_forged_cookie_is_found_out_without_a_call() {
-    for mode in [CookieMode::Signed(keys(&[1])), CookieMode::Encrypted(keys(&[1]))] {
-        let site = site_with(|config| config.cookie.mode = mode).await;
+async fn detects_forged_cookie_without_contacting_node() {
+    for mode in [CookieMode::Signed(cookie_keys(&[1])), CookieMode::Encrypted(cookie_keys(&[1]))] {
+        let site = start_site_with(|config| config.cookie.mode = mode).await;
         let mut browser = Browser::default();
-        browser.ask(&site.app, "/set/theme/dark").await;
-        assert_eq!(browser.ask(&site.app, "/get/theme").await.body, "dark");
-        site.calls();
-        let (rest, last) = browser.value().split_at(browser.value().len() - 1);
+        browser.visit(&site.app, "/set/theme/dark").await;
+        assert_eq!(browser.visit(&site.app, "/get/theme").await.body, "dark");
+        site.drain_requests();
+        let (rest, last) = browser.cookie_value().split_at(browser.cookie_value().len() - 1);
         let forged = format!("__Host-session={rest}{}", if last == "A" { "B" } else { "A" });
         let mut forger = Browser { cookie: Some(forged) };
-        assert_eq!(forger.ask(&site.app, "/get/theme").await.body, "nothing");
+        assert_eq!(forger.visit(&site.app, "/get/theme").await.body, "nothing");
         let mut plain = Browser { cookie: Some(format!("__Host-session={}", "A".repeat(43))) };
-        assert_eq!(plain.ask(&site.app, "/get/theme").await.body, "nothing");
-        assert!(site.calls().is_empty());
+        assert_eq!(plain.visit(&site.app, "/get/theme").await.body, "nothing");
+        assert!(site.drain_requests().is_empty());
     }
 }
 
 #[tokio::test]
-async fn a_cookie_of_an_older_key_is_sent_anew() {
-    let site = site_with(|config| config.cookie.mode = CookieMode::Signed(keys(&[1]))).await;
-    let with = |first_bytes: &[u8]| {
+async fn reissues_cookie_signed_with_older_key() {
+    let site = start_site_with(|config| config.cookie.mode = CookieMode::Signed(cookie_keys(&[1]))).await;
+    let app_with_keys = |fill_bytes: &[u8]| {
         let mut config = SessionConfig::new("shop");
-        config.cookie.mode = CookieMode::Signed(keys(first_bytes));
-        app(SessionLayer::new(site.client.clone(), config).unwrap()).0
+        config.cookie.mode = CookieMode::Signed(cookie_keys(fill_bytes));
+        build_app(SessionLayer::new(site.client.clone(), config).unwrap()).0
     };
-    let (during, after) = (with(&[2, 1]), with(&[2]));
+    let during = app_with_keys(&[2, 1]);
+    let after = app_with_keys(&[2]);
     let mut browser = Browser::default();
-    browser.ask(&site.app, "/set/theme/dark").await;
-    let unturned = browser.clone();
-    let answer = browser.ask(&during, "/get/theme").await;
-    assert!(answer.body == "dark" && answer.set_cookie.is_some());
-    assert!(browser.ask(&during, "/get/theme").await.set_cookie.is_none(), "once");
-    assert_eq!(browser.ask(&after, "/get/theme").await.body, "dark");
-    assert_eq!(unturned.clone().ask(&after, "/get/theme").await.body, "nothing");
+    browser.visit(&site.app, "/set/theme/dark").await;
+    let browser_with_old_cookie = browser.clone();
+    let response = browser.visit(&during, "/get/theme").await;
+    assert!(response.body == "dark" && response.set_cookie.is_some());
+    assert!(browser.visit(&during, "/get/theme").await.set_cookie.is_none(), "once");
+    assert_eq!(browser.visit(&after, "/get/theme").await.body, "dark");
+    assert_eq!(browser_with_old_cookie.clone().visit(&after, "/get/theme").await.body, "nothing");
 }
 
 #[tokio::test]
-async fn a_lasting_cookie_is_kept_by_use() {
-    let site = site_with(|config| {
+async fn write_renews_persistent_cookie() {
+    let site = start_site_with(|config| {
         config.cookie.max_age_s = Some(86_400);
         config.cookie.token_bytes_max = 0;
     })
     .await;
     let mut browser = Browser::default();
-    let created = browser.ask(&site.app, "/set/theme/dark").await;
+    let created = browser.visit(&site.app, "/set/theme/dark").await;
     assert!(created.set_cookie.unwrap().contains("Max-Age=86400"));
-    assert_eq!(browser.value().len(), 43, "no token");
-    assert!(browser.ask(&site.app, "/set/theme/light").await.set_cookie.is_some());
+    assert_eq!(browser.cookie_value().len(), 43, "no token");
+    assert!(browser.visit(&site.app, "/set/theme/light").await.set_cookie.is_some());
 }
 
 #[tokio::test]
-async fn a_configuration_that_cannot_work_is_refused_at_once() {
-    let site = site().await;
-    let refused = |change: fn(&mut SessionConfig)| {
+async fn rejects_invalid_config_at_construction() {
+    let site = start_site().await;
+    let config_error = |change: fn(&mut SessionConfig)| {
         let mut config = SessionConfig::new("shop");
         change(&mut config);
         SessionLayer::new(site.client.clone(), config).unwrap_err().to_string()
     };
-    let problem = refused(|config| config.cookie.secure = false);
+    let problem = config_error(|config| config.cookie.secure = false);
     assert_eq!(problem, "cookie.name: a __Host- name requires secure, the path / and no domain");
-    assert!(refused(|config| config.namespace = "Shop".into()).starts_with("namespace: "));
-    assert!(refused(|config| config.touch_after_percent = 0).starts_with("touch_after_percent: "));
-    assert!(refused(|config| config.token_wait_ms = 0).starts_with("token_wait_ms: "));
-    assert!(refused(|config| config.rotation_grace_ms = 600_001).starts_with("rotation_grace_ms: "));
-    assert!(refused(|config| config.rotate_after_ms = Some(60_000)).starts_with("rotate_after_ms: "));
-    assert!(refused(|config| config.idle_timeout_ms = Some(0)).starts_with("idle_timeout_ms: "));
+    assert!(config_error(|config| config.namespace = "Shop".into()).starts_with("namespace: "));
+    assert!(config_error(|config| config.touch_after_percent = 0).starts_with("touch_after_percent: "));
+    assert!(config_error(|config| config.token_wait_ms = 0).starts_with("token_wait_ms: "));
+    assert!(config_error(|config| config.rotation_grace_ms = 600_001).starts_with("rotation_grace_ms: "));
+    assert!(config_error(|config| config.rotate_after_ms = Some(60_000)).starts_with("rotate_after_ms: "));
+    assert!(config_error(|config| config.idle_timeout_ms = Some(0)).starts_with("idle_timeout_ms: "));
 }
 
 /// Tests run as debug builds. `web/cookie/tests.rs` covers the behavior of release builds.
 #[tokio::test]
-async fn a_debug_build_may_do_without_https() {
-    let site = site_with(|config| config.cookie.allow_http_in_debug_builds()).await;
+async fn debug_build_can_allow_plain_http() {
+    let site = start_site_with(|config| config.cookie.allow_http_in_debug_builds()).await;
     let mut browser = Browser::default();
-    let set = browser.ask(&site.app, "/login/ada").await.set_cookie.unwrap();
+    let set = browser.visit(&site.app, "/login/ada").await.set_cookie.unwrap();
     assert!(set.starts_with("session=") && set.ends_with("; HttpOnly; SameSite=Lax; Path=/"), "{set}");
-    assert_eq!(browser.ask(&site.app, "/whoami").await.body, "ada");
+    assert_eq!(browser.visit(&site.app, "/whoami").await.body, "ada");
 }
 
 #[tokio::test]
-async fn nothing_shows_what_a_cookie_says() {
-    let site = site().await;
+async fn debug_output_redacts_cookie_value() {
+    let site = start_site().await;
     let mut browser = Browser::default();
-    let answer = browser.ask(&site.app, "/set/theme/dark").await;
-    let shown = format!("{:?}", answer.headers);
-    assert!(shown.contains("Sensitive") && !shown.contains(browser.value()), "{shown}");
+    let response = browser.visit(&site.app, "/set/theme/dark").await;
+    let debug_output = format!("{:?}", response.headers);
+    assert!(
+        debug_output.contains("Sensitive") && !debug_output.contains(browser.cookie_value()),
+        "{debug_output}"
+    );
 }

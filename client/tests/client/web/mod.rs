@@ -2,66 +2,66 @@
 
 mod clocks;
 mod cookies;
-mod ends;
-mod gone_browsers;
-mod log_in;
+mod disconnects;
+mod duplicate_cookies;
+mod login;
+mod logout;
 mod rotation;
 mod saves;
 mod shared_caches;
-mod two_cookies;
 
 use axum::Router;
 use sojourn_client::web::{SessionConfig, SessionLayer};
 use sojourn_client::{Client, ClientConfig};
 use sojourn_proto::session::v1::pipeline_call::Call;
 
-use crate::browser::{Gate, app};
+use crate::browser::{HandlerGate, build_app};
 use crate::support::Cluster;
 
 /// A test web application with its client and a cluster of one fake node.
-struct Site {
+struct TestSite {
     cluster: Cluster,
     client: Client,
     app: Router,
-    sessions: SessionLayer,
-    gate: Gate,
+    session_layer: SessionLayer,
+    gate: HandlerGate,
 }
 
-async fn site() -> Site {
-    site_with(|_| {}).await
+async fn start_site() -> TestSite {
+    start_site_with(|_| {}).await
 }
 
-async fn site_with(change: impl FnOnce(&mut SessionConfig)) -> Site {
-    site_of(|_| {}, change).await
+async fn start_site_with(configure_layer: impl FnOnce(&mut SessionConfig)) -> TestSite {
+    start_site_with_configs(|_| {}, configure_layer).await
 }
 
-async fn site_of(
-    change_client: impl FnOnce(&mut ClientConfig),
-    change: impl FnOnce(&mut SessionConfig),
-) -> Site {
+async fn start_site_with_configs(
+    configure_client: impl FnOnce(&mut ClientConfig),
+    configure_layer: impl FnOnce(&mut SessionConfig),
+) -> TestSite {
     let cluster = Cluster::start(&[("eu", "eu-1")]);
     let mut config = cluster.config("eu-1");
     // The tests count requests, so a slow machine must not cause a retry.
     config.attempt_timeout_ms = config.request_timeout_ms;
-    change_client(&mut config);
+    configure_client(&mut config);
     let client = cluster.connect(config).await.unwrap();
     let mut config = SessionConfig::new("shop");
     config.token_wait_ms = 5_000;
-    change(&mut config);
-    let sessions = SessionLayer::new(client.clone(), config).unwrap();
-    let (app, gate) = app(sessions.clone());
-    Site { cluster, client, app, sessions, gate }
+    configure_layer(&mut config);
+    let session_layer = SessionLayer::new(client.clone(), config).unwrap();
+    let (app, gate) = build_app(session_layer.clone());
+    TestSite { cluster, client, app, session_layer, gate }
 }
 
-impl Site {
+impl TestSite {
     /// Returns the operation names of the requests that the node has received, and clears its record of them.
-    fn calls(&self) -> Vec<&'static str> {
-        let mut calls = self.cluster.seen("eu-1").calls.lock().unwrap();
-        calls.drain(..).map(|call| name(&call)).collect()
+    fn drain_requests(&self) -> Vec<&'static str> {
+        let mut calls = self.cluster.node_state("eu-1").requests.lock().unwrap();
+        calls.drain(..).map(|call| operation_name(&call)).collect()
     }
 }
 
-fn name(call: &Call) -> &'static str {
+fn operation_name(call: &Call) -> &'static str {
     match call {
         Call::Create(_) => "create",
         Call::Get(_) => "get",

@@ -7,32 +7,37 @@ use axum::response::AppendHeaders;
 use axum::routing::get;
 use sojourn_client::web::{SessionConfig, SessionLayer, WebSession};
 
-use super::{Site, site};
+use super::{TestSite, start_site};
 use crate::browser::Browser;
 
 type Headers = &'static [(&'static str, &'static str)];
 
 /// How a handler uses its session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Use {
-    Nothing,
+enum SessionUse {
+    Unused,
     Read,
     /// Reads the session, and declares that shared caches may store the page.
-    ReadForAll,
+    ReadAllowingSharedCache,
     Write,
-    WriteForAll,
+    WriteAllowingSharedCache,
 }
 
 /// Requests a page whose handler sets `headers` and uses its session, and returns the final response headers.
-async fn page(site: &Site, browser: &Browser, headers: Headers, with: Use) -> HeaderMap {
+async fn fetch_page_headers(
+    site: &TestSite,
+    browser: &Browser,
+    headers: Headers,
+    session_use: SessionUse,
+) -> HeaderMap {
     let handler = move |session: WebSession| async move {
-        if matches!(with, Use::ReadForAll | Use::WriteForAll) {
+        if matches!(session_use, SessionUse::ReadAllowingSharedCache | SessionUse::WriteAllowingSharedCache) {
             session.allow_shared_caching();
         }
-        match with {
-            Use::Nothing => {}
-            Use::Read | Use::ReadForAll => drop(session.auth().await.unwrap()),
-            Use::Write | Use::WriteForAll => session.add("visits", 1).unwrap(),
+        match session_use {
+            SessionUse::Unused => {}
+            SessionUse::Read | SessionUse::ReadAllowingSharedCache => drop(session.auth().await.unwrap()),
+            SessionUse::Write | SessionUse::WriteAllowingSharedCache => session.add("visits", 1).unwrap(),
         }
         (AppendHeaders(headers.iter().copied()), "page")
     };
@@ -42,22 +47,22 @@ async fn page(site: &Site, browser: &Browser, headers: Headers, with: Use) -> He
 }
 
 /// Returns the comma-separated values of a header in lowercase, from all of its lines.
-fn members(headers: &HeaderMap, name: impl axum::http::header::AsHeaderName) -> Vec<String> {
+fn header_values(headers: &HeaderMap, name: impl axum::http::header::AsHeaderName) -> Vec<String> {
     let lines = headers.get_all(name).into_iter().map(|line| line.to_str().unwrap().to_owned());
     let members = lines.flat_map(|line| line.split(", ").map(str::to_lowercase).collect::<Vec<_>>());
     members.collect()
 }
 
-async fn visitor(site: &Site) -> Browser {
+async fn logged_in_browser(site: &TestSite) -> Browser {
     let mut browser = Browser::default();
-    browser.ask(&site.app, "/login/ada").await;
+    browser.visit(&site.app, "/login/ada").await;
     browser
 }
 
 #[tokio::test]
-async fn a_page_made_from_the_session_is_for_its_user_alone() {
-    let site = site().await;
-    let ada = visitor(&site).await;
+async fn page_that_reads_session_is_marked_private() {
+    let site = start_site().await;
+    let ada = logged_in_browser(&site).await;
     let cases: [(Headers, &[&str]); 7] = [
         (&[], &["private"]),
         (&[("cache-control", "public, max-age=600")], &["private", "max-age=600"]),
@@ -80,9 +85,9 @@ async fn a_page_made_from_the_session_is_for_its_user_alone() {
     for (set, expected) in cases {
         // A page for an anonymous visitor must not be served to other users either.
         for browser in [&ada, &Browser::default()] {
-            let headers = page(&site, browser, set, Use::Read).await;
-            assert_eq!(members(&headers, CACHE_CONTROL), expected, "{set:?}");
-            assert_eq!(members(&headers, VARY), ["cookie"], "{set:?}");
+            let headers = fetch_page_headers(&site, browser, set, SessionUse::Read).await;
+            assert_eq!(header_values(&headers, CACHE_CONTROL), expected, "{set:?}");
+            assert_eq!(header_values(&headers, VARY), ["cookie"], "{set:?}");
             for name in ["cdn-cache-control", "surrogate-control", "x-accel-expires"] {
                 assert!(!headers.contains_key(name), "it would overrule the other");
             }
@@ -91,8 +96,8 @@ async fn a_page_made_from_the_session_is_for_its_user_alone() {
 }
 
 #[tokio::test]
-async fn what_the_page_varies_by_already_is_kept() {
-    let site = site().await;
+async fn preserves_existing_vary_values() {
+    let site = start_site().await;
     let cases: [(Headers, &[&str]); 3] = [
         (
             &[("vary", "Accept-Encoding"), ("Vary", "accept-language, Origin")],
@@ -102,47 +107,52 @@ async fn what_the_page_varies_by_already_is_kept() {
         (&[("vary", "*")], &["*"]),
     ];
     for (set, expected) in cases {
-        let headers = page(&site, &Browser::default(), set, Use::Read).await;
-        assert_eq!(members(&headers, VARY), expected);
+        let headers = fetch_page_headers(&site, &Browser::default(), set, SessionUse::Read).await;
+        assert_eq!(header_values(&headers, VARY), expected);
     }
 }
 
 #[tokio::test]
-async fn no_cookie_goes_out_beside_leave_to_store_it() {
-    let site = site().await;
-    let ada = visitor(&site).await;
+async fn response_that_sets_cookie_is_never_publicly_cacheable() {
+    let site = start_site().await;
+    let ada = logged_in_browser(&site).await;
     for browser in [&ada, &Browser::default()] {
-        let headers =
-            page(&site, browser, &[("cache-control", "public, s-maxage=60, max-age=60")], Use::Write).await;
+        let headers = fetch_page_headers(
+            &site,
+            browser,
+            &[("cache-control", "public, s-maxage=60, max-age=60")],
+            SessionUse::Write,
+        )
+        .await;
         assert!(headers.contains_key("set-cookie"));
-        assert_eq!(members(&headers, CACHE_CONTROL), ["private", "max-age=60"]);
-        let headers = page(&site, browser, &[], Use::Write).await;
-        assert_eq!(members(&headers, CACHE_CONTROL), ["no-store"]);
-        assert_eq!(members(&headers, VARY), ["cookie"]);
+        assert_eq!(header_values(&headers, CACHE_CONTROL), ["private", "max-age=60"]);
+        let headers = fetch_page_headers(&site, browser, &[], SessionUse::Write).await;
+        assert_eq!(header_values(&headers, CACHE_CONTROL), ["no-store"]);
+        assert_eq!(header_values(&headers, VARY), ["cookie"]);
     }
 }
 
 #[tokio::test]
-async fn a_response_that_never_looked_at_the_session_stays_as_it_is() {
-    let site = site().await;
-    let ada = visitor(&site).await;
+async fn leaves_cache_headers_unchanged_when_session_is_unused() {
+    let site = start_site().await;
+    let ada = logged_in_browser(&site).await;
     let set: Headers = &[("cache-control", "public, s-maxage=60"), ("cdn-cache-control", "max-age=60")];
-    let headers = page(&site, &ada, set, Use::Nothing).await;
-    assert_eq!(members(&headers, CACHE_CONTROL), ["public", "s-maxage=60"]);
+    let headers = fetch_page_headers(&site, &ada, set, SessionUse::Unused).await;
+    assert_eq!(header_values(&headers, CACHE_CONTROL), ["public", "s-maxage=60"]);
     assert!(headers.contains_key("cdn-cache-control") && !headers.contains_key(VARY));
-    let headers = page(&site, &ada, &[], Use::Nothing).await;
+    let headers = fetch_page_headers(&site, &ada, &[], SessionUse::Unused).await;
     assert!(!headers.contains_key(CACHE_CONTROL) && !headers.contains_key(VARY));
 }
 
 #[tokio::test]
-async fn a_handler_that_knows_better_says_so_unless_a_cookie_goes_out() {
-    let site = site().await;
-    let ada = visitor(&site).await;
+async fn handler_can_allow_shared_caching_unless_cookie_is_set() {
+    let site = start_site().await;
+    let ada = logged_in_browser(&site).await;
     let set: Headers = &[("cache-control", "public, s-maxage=60")];
-    let headers = page(&site, &ada, set, Use::ReadForAll).await;
-    assert_eq!(members(&headers, CACHE_CONTROL), ["public", "s-maxage=60"]);
+    let headers = fetch_page_headers(&site, &ada, set, SessionUse::ReadAllowingSharedCache).await;
+    assert_eq!(header_values(&headers, CACHE_CONTROL), ["public", "s-maxage=60"]);
     assert!(!headers.contains_key(VARY));
-    let headers = page(&site, &ada, set, Use::WriteForAll).await;
+    let headers = fetch_page_headers(&site, &ada, set, SessionUse::WriteAllowingSharedCache).await;
     assert!(headers.contains_key("set-cookie"));
-    assert_eq!(members(&headers, CACHE_CONTROL), ["private"]);
+    assert_eq!(header_values(&headers, CACHE_CONTROL), ["private"]);
 }

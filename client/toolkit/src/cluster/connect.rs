@@ -9,7 +9,7 @@ use crate::args::shared::Reach;
 use crate::error::CliError;
 
 /// Connects a client to `region`, or to the region of the first node that responds if `region` is `None`.
-pub async fn client(
+pub async fn connect_to_region(
     state: &ClusterState,
     region: Option<&str>,
     timeout: Duration,
@@ -18,30 +18,30 @@ pub async fn client(
         state.check_region(region)?;
     }
     // List the region's own nodes first, so that the client gets the layout as that region sees it.
-    let (near, far): (Vec<&NodeEntry>, Vec<_>) =
+    let (preferred, others): (Vec<&NodeEntry>, Vec<_>) =
         state.nodes.iter().partition(|node| region.is_none_or(|region| node.region == region));
-    let endpoints = near.into_iter().chain(far).map(|node| node.address.clone()).collect();
-    connect(state, endpoints, region, timeout).await
+    let endpoints = preferred.into_iter().chain(others).map(|node| node.address.clone()).collect();
+    connect_to_endpoints(state, endpoints, region, timeout).await
 }
 
 /// Connects a client that uses `node` as its only seed.
-pub async fn client_of(
+pub async fn connect_via_node(
     state: &ClusterState,
     node: &NodeEntry,
     timeout: Duration,
 ) -> Result<Client, CliError> {
-    connect(state, vec![node.address.clone()], Some(&node.region), timeout).await
+    connect_to_endpoints(state, vec![node.address.clone()], Some(&node.region), timeout).await
 }
 
 /// Connects a client to the node or region selected by a command's `--node` and `--region` options.
-pub async fn reach(state: &ClusterState, reach: &Reach) -> Result<Client, CliError> {
+pub async fn connect_from_args(state: &ClusterState, reach: &Reach) -> Result<Client, CliError> {
     match &reach.node {
-        Some(node) => client_of(state, state.node(node)?, reach.timeout).await,
-        None => client(state, reach.region.as_deref(), reach.timeout).await,
+        Some(node) => connect_via_node(state, state.node(node)?, reach.timeout).await,
+        None => connect_to_region(state, reach.region.as_deref(), reach.timeout).await,
     }
 }
 
-async fn connect(
+async fn connect_to_endpoints(
     state: &ClusterState,
     endpoints: Vec<String>,
     region: Option<&str>,

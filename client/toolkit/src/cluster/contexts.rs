@@ -11,12 +11,12 @@ use crate::args::access::AccessArgs;
 use crate::error::CliError;
 
 /// The reserved context name that selects the local cluster.
-pub const LOCAL: &str = "local";
+pub const LOCAL_CONTEXT_NAME: &str = "local";
 
 /// The endpoints and TLS files needed to connect to a cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Access {
+pub struct ConnectionSettings {
     /// The `host:port` addresses of one or more nodes.
     pub endpoints: Vec<String>,
     /// The path of the cluster's CA certificate.
@@ -27,9 +27,9 @@ pub struct Access {
     pub(crate) key: PathBuf,
 }
 
-impl Access {
+impl ConnectionSettings {
     /// Builds the settings from `--endpoints`, `--ca`, `--cert` and `--key`, making the paths absolute.
-    pub fn of(args: &AccessArgs) -> Result<Self, CliError> {
+    pub fn from_args(args: &AccessArgs) -> Result<Self, CliError> {
         let (false, Some(ca), Some(cert), Some(key)) =
             (args.endpoints.is_empty(), &args.ca, &args.cert, &args.key)
         else {
@@ -37,7 +37,8 @@ impl Access {
                 "--endpoints, --ca, --cert and --key must be used together".to_owned(),
             ));
         };
-        let file = |path: &Path| absolute(path).map_err(|error| CliError::file("cannot find", path, error));
+        let file =
+            |path: &Path| absolute(path).map_err(|error| CliError::file_io("cannot find", path, error));
         Ok(Self { endpoints: args.endpoints.clone(), ca: file(ca)?, cert: file(cert)?, key: file(key)? })
     }
 }
@@ -51,18 +52,18 @@ pub struct Contexts {
     pub current: Option<String>,
     /// The connection settings of each context, by context name.
     #[serde(default)]
-    pub contexts: BTreeMap<String, Access>,
+    pub contexts: BTreeMap<String, ConnectionSettings>,
 }
 
 impl Contexts {
     /// Reads the user's contexts file. A missing file is treated as empty.
     pub fn read() -> Result<Self, CliError> {
-        let Some(path) = path() else { return Ok(Self::default()) };
+        let Some(path) = contexts_file_path() else { return Ok(Self::default()) };
         match sojourn_files::text::read(&path) {
             Ok(text) => Self::parse(&text)
                 .map_err(|problem| CliError::Failed(format!("{}: {problem}", path.display()))),
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(Self::default()),
-            Err(error) => Err(CliError::file("cannot read", &path, error)),
+            Err(error) => Err(CliError::file_io("cannot read", &path, error)),
         }
     }
 
@@ -73,21 +74,21 @@ impl Contexts {
 
     /// Atomically replaces the user's contexts file.
     pub fn write(&self) -> Result<(), CliError> {
-        let path = path().ok_or_else(|| {
+        let path = contexts_file_path().ok_or_else(|| {
             CliError::Failed("cannot save contexts: neither XDG_CONFIG_HOME nor HOME is set".to_owned())
         })?;
         let text = toml::to_string(self).map_err(|error| CliError::Failed(error.to_string()))?;
-        let fresh = path.with_extension("toml.new");
+        let temp_path = path.with_extension("toml.new");
         let written = path
             .parent()
             .map_or(Ok(()), fs::create_dir_all)
-            .and_then(|()| fs::write(&fresh, text))
-            .and_then(|()| fs::rename(&fresh, &path));
-        written.map_err(|error| CliError::file("cannot write", &path, error))
+            .and_then(|()| fs::write(&temp_path, text))
+            .and_then(|()| fs::rename(&temp_path, &path));
+        written.map_err(|error| CliError::file_io("cannot write", &path, error))
     }
 
     /// Returns the connection settings of the context `name`, or an error that lists the available contexts.
-    pub(crate) fn access(&self, name: &str) -> Result<&Access, CliError> {
+    pub(crate) fn connection_settings(&self, name: &str) -> Result<&ConnectionSettings, CliError> {
         self.contexts.get(name).ok_or_else(|| {
             let names: Vec<&str> = self.contexts.keys().map(String::as_str).collect();
             let known = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
@@ -96,36 +97,40 @@ impl Contexts {
     }
 
     /// Adds or replaces a context. The first context to be added becomes the current context.
-    pub fn add(&mut self, name: &str, access: Access) -> Result<(), CliError> {
-        if name == LOCAL || !valid_name(name) {
+    pub fn add(&mut self, name: &str, settings: ConnectionSettings) -> Result<(), CliError> {
+        if name == LOCAL_CONTEXT_NAME || !valid_name(name) {
             let rule = "a context name must be 1 to 64 characters from [a-z0-9_.-] and cannot be \"local\"";
             return Err(CliError::Usage(rule.to_owned()));
         }
         if self.contexts.is_empty() {
             self.current = Some(name.to_owned());
         }
-        self.contexts.insert(name.to_owned(), access);
+        self.contexts.insert(name.to_owned(), settings);
         Ok(())
     }
 
     /// Makes `name` the current context. The name `local` selects the local cluster.
     pub fn select(&mut self, name: &str) -> Result<(), CliError> {
-        self.current = if name == LOCAL { None } else { self.access(name).map(|_| Some(name.to_owned()))? };
+        self.current = if name == LOCAL_CONTEXT_NAME {
+            None
+        } else {
+            self.connection_settings(name).map(|_| Some(name.to_owned()))?
+        };
         Ok(())
     }
 
     /// Removes a context. If it was the current context, the local cluster is selected.
     pub fn remove(&mut self, name: &str) -> Result<(), CliError> {
-        self.access(name)?;
+        self.connection_settings(name)?;
         self.contexts.remove(name);
         self.current.take_if(|current| current == name);
         Ok(())
     }
 }
 
-fn path() -> Option<PathBuf> {
-    let folder = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
-    let config = folder("XDG_CONFIG_HOME").or_else(|| Some(folder("HOME")?.join(".config")))?;
+fn contexts_file_path() -> Option<PathBuf> {
+    let env_dir = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
+    let config = env_dir("XDG_CONFIG_HOME").or_else(|| Some(env_dir("HOME")?.join(".config")))?;
     Some(config.join("sojourn").join("contexts.toml"))
 }
 
@@ -133,31 +138,36 @@ fn path() -> Option<PathBuf> {
 mod tests {
     use super::*;
 
-    fn access(endpoint: &str) -> Access {
+    fn settings_for_endpoint(endpoint: &str) -> ConnectionSettings {
         let file = |name: &str| PathBuf::from("/tls").join(name);
-        Access { endpoints: vec![endpoint.into()], ca: file("ca"), cert: file("cert"), key: file("key") }
+        ConnectionSettings {
+            endpoints: vec![endpoint.into()],
+            ca: file("ca"),
+            cert: file("cert"),
+            key: file("key"),
+        }
     }
 
     #[test]
-    fn the_first_name_is_used_until_another_one_is() {
+    fn first_context_is_current_until_another_is_selected() {
         let mut contexts = Contexts::default();
-        contexts.add("prod", access("a:1")).unwrap();
-        contexts.add("test", access("b:1")).unwrap();
+        contexts.add("prod", settings_for_endpoint("a:1")).unwrap();
+        contexts.add("test", settings_for_endpoint("b:1")).unwrap();
         assert_eq!(contexts.current.as_deref(), Some("prod"));
         contexts.select("test").unwrap();
         assert_eq!(contexts.current.as_deref(), Some("test"));
         assert!(contexts.select("nowhere").unwrap_err().to_string().contains("prod, test"));
         contexts.remove("test").unwrap();
         assert_eq!(contexts.current, None);
-        for name in ["", LOCAL, "Prod", "a b"] {
-            assert!(contexts.add(name, access("c:1")).is_err(), "{name:?}");
+        for name in ["", LOCAL_CONTEXT_NAME, "Prod", "a b"] {
+            assert!(contexts.add(name, settings_for_endpoint("c:1")).is_err(), "{name:?}");
         }
     }
 
     #[test]
-    fn the_file_is_read_as_people_save_it() {
+    fn parses_file_with_byte_order_mark_crlf_or_comments() {
         let mut contexts = Contexts::default();
-        contexts.add("prod", access("a:1")).unwrap();
+        contexts.add("prod", settings_for_endpoint("a:1")).unwrap();
         let text = toml::to_string(&contexts).unwrap();
         for saved in
             [text.clone(), format!("\u{feff}{text}"), text.replace('\n', "\r\n"), format!("# mine\n{text}")]

@@ -9,7 +9,7 @@ use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{UnixListener, UnixStream};
 
 use super::links::LinkReport;
-use super::process::NodeReport;
+use super::process::NodeProcessReport;
 use super::running::LocalCluster;
 use super::state::ClusterState;
 use crate::error::CliError;
@@ -19,7 +19,7 @@ use crate::wan::LinkMode;
 /// A command sent to the control socket of `sojourn up`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(tag = "command", rename_all = "snake_case")]
-pub enum Request {
+pub enum ControlRequest {
     /// Partitions or heals the link between two regions.
     SetLink {
         /// The region at the sending end of the link.
@@ -57,13 +57,13 @@ pub enum Request {
 /// The response of `sojourn up` to a control request.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(tag = "answer", content = "value", rename_all = "snake_case")]
-pub enum Answer {
+pub enum ControlResponse {
     /// The command succeeded and returns no data.
     Done,
     /// The state of every link, with one entry per direction.
     Links(Vec<LinkReport>),
     /// The state of every node process.
-    Nodes(Vec<NodeReport>),
+    Nodes(Vec<NodeProcessReport>),
     /// The command failed or was invalid. Contains the error message.
     Error(String),
 }
@@ -76,7 +76,7 @@ pub fn serve(cluster: Arc<LocalCluster>) -> Result<(), CliError> {
         while let Ok((stream, _)) = listener.accept().await {
             let cluster = cluster.clone();
             // Ignore I/O errors: a client that disconnects early does not affect other clients.
-            host::spawn(async move { serve_one(stream, &cluster).await.ok() });
+            host::spawn(async move { serve_connection(stream, &cluster).await.ok() });
         }
     });
     Ok(())
@@ -87,43 +87,52 @@ fn bind(path: &Path) -> Result<UnixListener, CliError> {
     // node ports were free.
     let _ = std::fs::remove_file(path);
     UnixListener::bind(path).map_err(|error| {
-        CliError::file("cannot create the control socket (its path is limited to 107 bytes) at", path, error)
+        CliError::file_io(
+            "cannot create the control socket (its path is limited to 107 bytes) at",
+            path,
+            error,
+        )
     })
 }
 
-async fn serve_one(stream: UnixStream, cluster: &LocalCluster) -> std::io::Result<()> {
+async fn serve_connection(stream: UnixStream, cluster: &LocalCluster) -> std::io::Result<()> {
     let mut stream = BufReader::new(stream);
     let mut line = String::new();
     stream.read_line(&mut line).await?;
-    let answer = match serde_json::from_str(&line) {
-        Ok(request) => {
-            perform(cluster, request).await.unwrap_or_else(|error| Answer::Error(error.to_string()))
-        }
-        Err(error) => Answer::Error(format!("invalid control command: {error}")),
+    let response = match serde_json::from_str(&line) {
+        Ok(request) => handle_request(cluster, request)
+            .await
+            .unwrap_or_else(|error| ControlResponse::Error(error.to_string())),
+        Err(error) => ControlResponse::Error(format!("invalid control command: {error}")),
     };
-    let mut text = serde_json::to_string(&answer)?;
+    let mut text = serde_json::to_string(&response)?;
     text.push('\n');
     stream.get_mut().write_all(text.as_bytes()).await
 }
 
-async fn perform(cluster: &LocalCluster, request: Request) -> Result<Answer, CliError> {
+async fn handle_request(
+    cluster: &LocalCluster,
+    request: ControlRequest,
+) -> Result<ControlResponse, CliError> {
     match request {
-        Request::SetLink { from, to, one_way, mode } => cluster.links().set(&from, &to, one_way, mode)?,
-        Request::HealAll => cluster.links().heal_all(),
-        Request::Links => return Ok(Answer::Links(cluster.links().report())),
-        Request::Kill { name } => cluster.kill(&name).await?,
-        Request::Stop { name } => cluster.stop_node(&name).await?,
-        Request::Restart { name } => {
-            cluster.restart(&name).await?;
-            cluster.wait_node(&name).await?;
+        ControlRequest::SetLink { from, to, one_way, mode } => {
+            cluster.links().set_link_mode(&from, &to, one_way, mode)?
         }
-        Request::Nodes => return Ok(Answer::Nodes(cluster.report().await)),
+        ControlRequest::HealAll => cluster.links().heal_all(),
+        ControlRequest::Links => return Ok(ControlResponse::Links(cluster.links().link_reports())),
+        ControlRequest::Kill { name } => cluster.kill_node(&name).await?,
+        ControlRequest::Stop { name } => cluster.stop_node(&name).await?,
+        ControlRequest::Restart { name } => {
+            cluster.restart_node(&name).await?;
+            cluster.wait_until_node_ready(&name).await?;
+        }
+        ControlRequest::Nodes => return Ok(ControlResponse::Nodes(cluster.process_reports().await)),
     }
-    Ok(Answer::Done)
+    Ok(ControlResponse::Done)
 }
 
 /// Sends a request to the `sojourn up` process that runs the cluster in `dir`, and returns its response.
-pub async fn send(dir: &Path, request: &Request) -> Result<Answer, CliError> {
+pub async fn send(dir: &Path, request: &ControlRequest) -> Result<ControlResponse, CliError> {
     let state = ClusterState::read(dir)?;
     let stream = UnixStream::connect(&state.control_socket).await.map_err(|error| {
         CliError::Unreachable(format!(
@@ -131,16 +140,16 @@ pub async fn send(dir: &Path, request: &Request) -> Result<Answer, CliError> {
             dir.display()
         ))
     })?;
-    let lost = |error| CliError::io("lost the connection to `sojourn up`", error);
+    let connection_lost = |error| CliError::io("lost the connection to `sojourn up`", error);
     let mut stream = BufReader::new(stream);
     let mut text = serde_json::to_string(request).unwrap_or_default();
     text.push('\n');
-    stream.get_mut().write_all(text.as_bytes()).await.map_err(lost)?;
+    stream.get_mut().write_all(text.as_bytes()).await.map_err(connection_lost)?;
     let mut line = String::new();
-    stream.read_line(&mut line).await.map_err(lost)?;
+    stream.read_line(&mut line).await.map_err(connection_lost)?;
     match serde_json::from_str(&line) {
-        Ok(Answer::Error(message)) => Err(CliError::Failed(message)),
-        Ok(answer) => Ok(answer),
+        Ok(ControlResponse::Error(message)) => Err(CliError::Failed(message)),
+        Ok(response) => Ok(response),
         Err(_) => Err(CliError::Unreachable("`sojourn up` did not respond; it may be shutting down".into())),
     }
 }

@@ -6,16 +6,16 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::plan::{Plan, Routes};
+use super::spec::{LocalClusterSpec, Routes};
 use crate::error::CliError;
 use crate::wan::{Link, LinkMode, Proxy};
 
 /// All emulated links between the regions of a local cluster, and the proxies that carry their traffic.
 #[derive(Debug, Default)]
-pub struct Links {
+pub struct WanLinks {
     /// The links, keyed by (source region, destination region).
     by_direction: BTreeMap<(String, String), Arc<Link>>,
-    routes: BTreeMap<String, Routes>,
+    routes_by_node: BTreeMap<String, Routes>,
     proxies: Vec<Proxy>,
 }
 
@@ -38,28 +38,40 @@ pub struct LinkReport {
     pub bytes_total: u64,
 }
 
-impl Links {
+impl WanLinks {
     /// Opens a proxy for every ordered pair of nodes in different regions.
-    pub(crate) async fn start(plan: &Plan) -> Result<Self, CliError> {
+    pub(crate) async fn start(plan: &LocalClusterSpec) -> Result<Self, CliError> {
         let mut links = Self::default();
         for from in &plan.state.regions {
             for to in plan.state.regions.iter().filter(|to| *to != from) {
-                links.by_direction.insert((from.clone(), to.clone()), Arc::new(Link::new(plan.shape)));
+                links.by_direction.insert((from.clone(), to.clone()), Arc::new(Link::new(plan.link_shape)));
             }
         }
-        for near in &plan.state.nodes {
-            for far in plan.state.nodes.iter().filter(|far| far.region != near.region) {
-                let address = links.open(&near.region, &far.region, &far.address).await?;
-                let routes = links.routes.entry(near.name.clone()).or_default();
-                routes.entry(far.region.clone()).or_default().insert(far.name.clone(), address);
+        for source in &plan.state.nodes {
+            for destination in
+                plan.state.nodes.iter().filter(|destination| destination.region != source.region)
+            {
+                let address =
+                    links.start_proxy(&source.region, &destination.region, &destination.address).await?;
+                let routes = links.routes_by_node.entry(source.name.clone()).or_default();
+                routes
+                    .entry(destination.region.clone())
+                    .or_default()
+                    .insert(destination.name.clone(), address);
             }
         }
         Ok(links)
     }
 
-    async fn open(&mut self, near: &str, far: &str, target: &str) -> Result<String, CliError> {
-        let (there, back) = (self.link(near, far)?, self.link(far, near)?);
-        let proxy = Proxy::start(target.to_owned(), there, back)
+    async fn start_proxy(
+        &mut self,
+        source_region: &str,
+        destination_region: &str,
+        target: &str,
+    ) -> Result<String, CliError> {
+        let outbound = self.link(source_region, destination_region)?;
+        let inbound = self.link(destination_region, source_region)?;
+        let proxy = Proxy::start(target.to_owned(), outbound, inbound)
             .await
             .map_err(|error| CliError::io("cannot open a proxy port for a link", error))?;
         let address = proxy.address().to_string();
@@ -68,8 +80,8 @@ impl Links {
     }
 
     /// Returns the proxy addresses through which `node` reaches the nodes of other regions.
-    pub(crate) fn routes(&self, node: &str) -> Routes {
-        self.routes.get(node).cloned().unwrap_or_default()
+    pub(crate) fn routes_for_node(&self, node: &str) -> Routes {
+        self.routes_by_node.get(node).cloned().unwrap_or_default()
     }
 
     /// Returns the link that carries traffic from region `from` to region `to`.
@@ -83,12 +95,12 @@ impl Links {
 
     /// Sets the mode of the link from `from` to `to`. Also sets the reverse direction, unless `one_way` is
     /// true.
-    pub fn set(&self, from: &str, to: &str, one_way: bool, mode: LinkMode) -> Result<(), CliError> {
-        let there = self.link(from, to)?;
+    pub fn set_link_mode(&self, from: &str, to: &str, one_way: bool, mode: LinkMode) -> Result<(), CliError> {
+        let forward_link = self.link(from, to)?;
         if !one_way {
             self.link(to, from)?.set_mode(mode);
         }
-        there.set_mode(mode);
+        forward_link.set_mode(mode);
         Ok(())
     }
 
@@ -98,14 +110,14 @@ impl Links {
     }
 
     /// Returns the state of every link, with one entry per direction.
-    pub fn report(&self) -> Vec<LinkReport> {
+    pub fn link_reports(&self) -> Vec<LinkReport> {
         let report = |((from, to), link): (&(String, String), &Arc<Link>)| LinkReport {
             from: from.clone(),
             to: to.clone(),
             mode: link.mode(),
             delay_us: u64::try_from(link.shape().delay.as_micros()).unwrap_or(u64::MAX),
             jitter_us: u64::try_from(link.shape().jitter.as_micros()).unwrap_or(u64::MAX),
-            bandwidth_bytes: link.shape().bandwidth_bytes,
+            bandwidth_bytes: link.shape().bandwidth_bytes_per_s,
             bytes_total: link.bytes_total(),
         };
         self.by_direction.iter().map(report).collect()

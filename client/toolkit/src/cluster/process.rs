@@ -12,23 +12,23 @@ use crate::error::CliError;
 
 /// How long a node may take to shut down before it is killed. This allows for the default
 /// `api.drain_timeout_ms`, plus more than that again to flush to disk.
-const STOP_MAX: Duration = Duration::from_secs(15);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(15);
 /// The program name (`argv[0]`) that makes this binary run as a node.
-const NODE_NAME: &str = "sojournd";
+const NODE_PROGRAM_NAME: &str = "sojournd";
 
 /// The child process of one node, which may be running or stopped.
 #[derive(Debug)]
 pub(crate) struct NodeProcess {
     name: String,
-    log: PathBuf,
+    log_file: PathBuf,
     child: Option<Child>,
     /// Whether an exit needs no error report, because it was requested or has already been reported.
-    stopped: bool,
+    is_exit_expected: bool,
 }
 
 /// The state of a node process, for `sojourn node list`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct NodeReport {
+pub struct NodeProcessReport {
     /// The node's name, such as `eu-1`.
     pub name: String,
     /// The process ID, or `None` if the node is not running.
@@ -37,27 +37,28 @@ pub struct NodeReport {
 
 impl NodeProcess {
     /// Creates the handle for a node without starting its process.
-    pub(crate) fn new(name: String, log: PathBuf) -> Self {
-        Self { name, log, child: None, stopped: true }
+    pub(crate) fn new(name: String, log_file: PathBuf) -> Self {
+        Self { name, log_file, child: None, is_exit_expected: true }
     }
 
     /// Starts the node with the given configuration file, and appends its output to its log file.
     pub(crate) fn start(&mut self, config: &Path) -> Result<(), CliError> {
-        let open = fs::OpenOptions::new().create(true).append(true).open(&self.log);
-        let log = open.map_err(|error| CliError::file("cannot open the log", &self.log, error))?;
-        let copy =
-            log.try_clone().map_err(|error| CliError::file("cannot open the log", &self.log, error))?;
+        let open = fs::OpenOptions::new().create(true).append(true).open(&self.log_file);
+        let log = open.map_err(|error| CliError::file_io("cannot open the log", &self.log_file, error))?;
+        let stderr_log = log
+            .try_clone()
+            .map_err(|error| CliError::file_io("cannot open the log", &self.log_file, error))?;
         let binary = std::env::current_exe()
             .map_err(|error| CliError::io("cannot locate the current executable", error))?;
         let child = Command::new(binary)
-            .arg0(NODE_NAME)
+            .arg0(NODE_PROGRAM_NAME)
             .arg("--config")
             .arg(config)
             // The node exits when its stdin closes, which happens however this process ends.
             .arg("--until-input-ends")
             .stdin(Stdio::piped())
             .stdout(log)
-            .stderr(copy)
+            .stderr(stderr_log)
             // A separate process group sends Ctrl-C only to the parent, which then stops the nodes
             // gracefully.
             .process_group(0)
@@ -65,37 +66,37 @@ impl NodeProcess {
             .spawn()
             .map_err(|error| CliError::io(format!("cannot start {}", self.name), error))?;
         self.child = Some(child);
-        self.stopped = false;
+        self.is_exit_expected = false;
         Ok(())
     }
 
     /// Returns the node's name and, if it is running, its process ID.
-    pub(crate) fn report(&mut self) -> NodeReport {
+    pub(crate) fn report(&mut self) -> NodeProcessReport {
         let running = matches!(self.child.as_mut().map(Child::try_wait), Some(Ok(None)));
         let pid = self.child.as_ref().and_then(Child::id).filter(|_| running);
-        NodeReport { name: self.name.clone(), pid }
+        NodeProcessReport { name: self.name.clone(), pid }
     }
 
     /// Returns an error with the exit status and the last log lines if the node has exited unexpectedly. Each
     /// exit is reported only once.
-    pub(crate) fn unexpected_end(&mut self) -> Option<CliError> {
+    pub(crate) fn take_unexpected_exit(&mut self) -> Option<CliError> {
         let status = self.child.as_mut()?.try_wait().ok()??;
-        if self.stopped {
+        if self.is_exit_expected {
             return None;
         }
-        self.stopped = true;
+        self.is_exit_expected = true;
         Some(CliError::Failed(format!(
             "node {} exited unexpectedly ({}); last lines of {}:\n{}",
             self.name,
-            ended(status),
-            self.log.display(),
-            tail(&self.log)
+            describe_exit_status(status),
+            self.log_file.display(),
+            last_log_lines(&self.log_file)
         )))
     }
 
     /// Kills the node immediately, simulating a crash.
     pub(crate) async fn kill(&mut self) -> Result<(), CliError> {
-        self.stopped = true;
+        self.is_exit_expected = true;
         if let Some(mut child) = self.child.take() {
             child.kill().await.map_err(|error| CliError::io(format!("cannot kill {}", self.name), error))?;
         }
@@ -103,8 +104,8 @@ impl NodeProcess {
     }
 
     /// Sends SIGTERM to the node without waiting for it to exit.
-    pub(crate) async fn ask_to_stop(&mut self) {
-        self.stopped = true;
+    pub(crate) async fn request_shutdown(&mut self) {
+        self.is_exit_expected = true;
         let Some(pid) = self.child.as_ref().and_then(Child::id) else { return };
         // The standard library cannot send SIGTERM, but every POSIX shell can. If this fails, `wait_for_exit`
         // kills the process after its timeout.
@@ -113,14 +114,14 @@ impl NodeProcess {
 
     /// Stops the node gracefully, and kills it if it has not exited within `SHUTDOWN_TIMEOUT`.
     pub(crate) async fn stop(&mut self) -> Result<(), CliError> {
-        self.ask_to_stop().await;
-        self.await_end().await
+        self.request_shutdown().await;
+        self.wait_for_exit().await
     }
 
     /// Waits for the node to exit after `request_shutdown`, and kills it after `SHUTDOWN_TIMEOUT`.
-    pub(crate) async fn await_end(&mut self) -> Result<(), CliError> {
+    pub(crate) async fn wait_for_exit(&mut self) -> Result<(), CliError> {
         let Some(child) = self.child.as_mut() else { return Ok(()) };
-        match tokio::time::timeout(STOP_MAX, child.wait()).await {
+        match tokio::time::timeout(SHUTDOWN_TIMEOUT, child.wait()).await {
             Ok(Ok(_)) => {
                 self.child = None;
                 Ok(())
@@ -131,7 +132,7 @@ impl NodeProcess {
     }
 }
 
-fn ended(status: ExitStatus) -> String {
+fn describe_exit_status(status: ExitStatus) -> String {
     use std::os::unix::process::ExitStatusExt;
     match (status.code(), status.signal()) {
         (Some(code), _) => format!("exit code {code}"),
@@ -140,7 +141,7 @@ fn ended(status: ExitStatus) -> String {
     }
 }
 
-fn tail(log: &Path) -> String {
+fn last_log_lines(log: &Path) -> String {
     let text = fs::read(log).unwrap_or_default();
     let text = String::from_utf8_lossy(&text);
     let lines: Vec<&str> = text.lines().rev().take(8).collect();

@@ -9,7 +9,7 @@ use crate::dev_ca::{CLIENT_NAME, TlsDir};
 use crate::error::CliError;
 
 /// The name of the state file in the cluster's data directory.
-const FILE: &str = "cluster.json";
+const STATE_FILE_NAME: &str = "cluster.json";
 
 /// The nodes and file paths that a command needs to connect to a cluster. It contains paths to secrets, but
 /// no secrets.
@@ -44,12 +44,12 @@ pub struct NodeEntry {
 
 impl ClusterState {
     /// Reads the state file in `dir`, or returns `None` if the directory contains no cluster.
-    pub fn find(dir: &Path) -> Result<Option<Self>, CliError> {
-        let path = dir.join(FILE);
+    pub fn read_if_exists(dir: &Path) -> Result<Option<Self>, CliError> {
+        let path = dir.join(STATE_FILE_NAME);
         let text = match fs::read_to_string(&path) {
             Ok(text) => text,
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
-            Err(error) => return Err(CliError::file("cannot read", &path, error)),
+            Err(error) => return Err(CliError::file_io("cannot read", &path, error)),
         };
         let Self { cluster_id, regions, nodes, .. } = serde_json::from_str(&text)
             .map_err(|error| CliError::Failed(format!("{} is corrupt: {error}", path.display())))?;
@@ -60,7 +60,7 @@ impl ClusterState {
 
     /// Reads the state file in `dir`, and fails if the directory contains no cluster.
     pub fn read(dir: &Path) -> Result<Self, CliError> {
-        Self::find(dir)?.ok_or_else(|| {
+        Self::read_if_exists(dir)?.ok_or_else(|| {
             CliError::Unreachable(format!(
                 "no local cluster found in {}; start one with `sojourn up --data {0}`, or select another \
                  cluster with --data, --context or --endpoints",
@@ -71,19 +71,20 @@ impl ClusterState {
 
     /// Atomically writes the state file to `dir`.
     pub(crate) fn write(&self, dir: &Path) -> Result<(), CliError> {
-        let (path, fresh) = (dir.join(FILE), dir.join("cluster.json.new"));
+        let path = dir.join(STATE_FILE_NAME);
+        let temp_path = dir.join("cluster.json.new");
         let text = serde_json::to_string_pretty(self).unwrap_or_default();
-        fs::write(&fresh, text)
-            .and_then(|()| fs::rename(&fresh, &path))
-            .map_err(|error| CliError::file("cannot write", &path, error))
+        fs::write(&temp_path, text)
+            .and_then(|()| fs::rename(&temp_path, &path))
+            .map_err(|error| CliError::file_io("cannot write", &path, error))
     }
 
     /// Creates the state of a new local cluster in `dir`. Its nodes get consecutive ports starting at
     /// `base_port`.
     pub fn new(dir: &Path, regions: Vec<String>, nodes_per_region: u16, base_port: u16) -> Self {
-        let named =
+        let region_and_index_pairs =
             regions.iter().flat_map(|region| (1..=nodes_per_region).map(move |index| (region, index)));
-        let nodes = named.zip(base_port..).map(|((region, index), port)| NodeEntry {
+        let nodes = region_and_index_pairs.zip(base_port..).map(|((region, index), port)| NodeEntry {
             name: format!("{region}-{index}"),
             region: region.clone(),
             address: format!("127.0.0.1:{port}"),
@@ -98,15 +99,15 @@ impl ClusterState {
             cluster_id,
             nodes,
             regions,
-            ca_file: tls.ca(),
-            cert_file: tls.cert(CLIENT_NAME),
-            key_file: tls.key(CLIENT_NAME),
+            ca_file: tls.ca_path(),
+            cert_file: tls.cert_path(CLIENT_NAME),
+            key_file: tls.key_path(CLIENT_NAME),
             control_socket: dir.join("control.sock"),
         }
     }
 
     /// Returns the nodes in `region`.
-    pub fn nodes_of<'a>(&'a self, region: &'a str) -> impl Iterator<Item = &'a NodeEntry> {
+    pub fn nodes_in_region<'a>(&'a self, region: &'a str) -> impl Iterator<Item = &'a NodeEntry> {
         self.nodes.iter().filter(move |node| node.region == region)
     }
 
@@ -135,7 +136,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nodes_are_numbered_within_regions_and_ports_go_on() {
+    fn numbers_nodes_per_region_and_assigns_consecutive_ports() {
         let state = ClusterState::new(Path::new("/x"), vec!["eu".into(), "us".into()], 2, 7001);
         let shown: Vec<String> =
             state.nodes.iter().map(|node| format!("{} {}", node.name, node.address)).collect();
@@ -145,9 +146,9 @@ mod tests {
     }
 
     #[test]
-    fn the_file_round_trips_and_its_absence_is_explained() {
+    fn state_file_round_trips_and_missing_file_is_explained() {
         let dir = tempfile::tempdir().unwrap();
-        assert_eq!(ClusterState::find(dir.path()).unwrap(), None);
+        assert_eq!(ClusterState::read_if_exists(dir.path()).unwrap(), None);
         assert!(ClusterState::read(dir.path()).unwrap_err().to_string().contains("sojourn up"));
         let state = ClusterState::new(dir.path(), vec!["eu".into()], 3, 7001);
         state.write(dir.path()).unwrap();
@@ -155,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_name_is_told_the_known_ones() {
+    fn unknown_node_or_region_error_lists_valid_names() {
         let state = ClusterState::new(Path::new("/x"), vec!["eu".into()], 2, 7001);
         assert!(state.node("eu-9").unwrap_err().to_string().contains("eu-1, eu-2"));
         assert!(state.check_region("mars").unwrap_err().to_string().contains("eu"));

@@ -8,8 +8,8 @@ use futures::future::join_all;
 use sojourn_client::Client;
 use sojourn_client::cluster_types::{GetStatusResponse, Member, NodeState};
 
-use super::connect::client;
-use super::place::Place;
+use super::connect::connect_to_region;
+use super::location::ClusterLocation;
 use super::state::{ClusterState, NodeEntry};
 use crate::error::CliError;
 
@@ -25,22 +25,30 @@ pub struct NodeView {
 }
 
 /// Requests the status of every node concurrently, optionally with partition digests.
-pub(crate) async fn views(client: &Client, state: &ClusterState, digests: bool) -> Vec<NodeView> {
-    let ask = async |node: &NodeEntry| NodeView {
+pub(crate) async fn fetch_node_views(
+    client: &Client,
+    state: &ClusterState,
+    include_digests: bool,
+) -> Vec<NodeView> {
+    let fetch_view = async |node: &NodeEntry| NodeView {
         node: node.clone(),
         is_voter: false,
-        status: client.status(&node.address, digests).await.map_err(|error| error.to_string()),
+        status: client.status(&node.address, include_digests).await.map_err(|error| error.to_string()),
     };
-    join_all(state.nodes.iter().map(ask)).await
+    join_all(state.nodes.iter().map(fetch_view)).await
 }
 
 /// Connects to a local or remote cluster and requests the status of every member that has not been removed.
-pub async fn views_of(place: &Place, timeout: Duration, digests: bool) -> Result<Vec<NodeView>, CliError> {
-    let mut state = place.state().await?;
-    let client = client(&state, None, timeout).await?;
+pub async fn fetch_member_views(
+    location: &ClusterLocation,
+    timeout: Duration,
+    include_digests: bool,
+) -> Result<Vec<NodeView>, CliError> {
+    let mut state = location.load_state().await?;
+    let client = connect_to_region(&state, None, timeout).await?;
     let members = client.members().await.map(|known| known.members).unwrap_or_default();
-    forget_removed(&mut state, &members);
-    let mut views = views(&client, &state, digests).await;
+    drop_removed_members(&mut state, &members);
+    let mut views = fetch_node_views(&client, &state, include_digests).await;
     for view in &mut views {
         view.is_voter = members.iter().any(|member| member.voter && member.name == view.node.name);
     }
@@ -48,12 +56,13 @@ pub async fn views_of(place: &Place, timeout: Duration, digests: bool) -> Result
 }
 
 /// Drops removed members from `state`, because a local cluster's state file still lists them.
-fn forget_removed(state: &mut ClusterState, members: &[Member]) {
+fn drop_removed_members(state: &mut ClusterState, members: &[Member]) {
     // A new member can reuse a removed member's name, so drop a node only if every member with that name was
     // removed.
     state.nodes.retain(|node| {
-        let mut namesakes = members.iter().filter(|member| member.name == node.name).peekable();
-        namesakes.peek().is_none() || namesakes.any(|member| member.state() != NodeState::Removed)
+        let mut same_name_members = members.iter().filter(|member| member.name == node.name).peekable();
+        same_name_members.peek().is_none()
+            || same_name_members.any(|member| member.state() != NodeState::Removed)
     });
 }
 
@@ -64,7 +73,7 @@ impl NodeView {
     }
 
     /// Returns `ready`, `not ready` or `unreachable`.
-    pub fn state(&self) -> &'static str {
+    pub fn state_label(&self) -> &'static str {
         match &self.status {
             Ok(status) if status.ready => "ready",
             Ok(_) => "not ready",
@@ -73,10 +82,10 @@ impl NodeView {
     }
 
     /// Returns the state label, followed by the reasons if the node is not ready.
-    pub fn readiness(&self) -> String {
+    pub fn readiness_description(&self) -> String {
         match &self.status {
             Ok(status) if !status.ready => format!("not ready: {}", status.not_ready_reasons.join("; ")),
-            _ => self.state().to_owned(),
+            _ => self.state_label().to_owned(),
         }
     }
 
@@ -95,60 +104,62 @@ impl NodeView {
 }
 
 /// Returns whether all nodes are ready and have the same layout, with no rebalancing in progress.
-pub(crate) fn are_settled(views: &[NodeView]) -> bool {
+pub(crate) fn is_cluster_stable(views: &[NodeView]) -> bool {
     let layouts: BTreeSet<(u64, u64)> = views
         .iter()
         .filter_map(|view| view.status.as_ref().ok())
         .map(|status| (status.layout_version, status.next_layout_version))
         .collect();
-    let one = layouts.len() == 1 && layouts.iter().all(|(_, next)| *next == 0);
-    one && views.iter().all(NodeView::is_ready)
+    let has_one_stable_layout = layouts.len() == 1 && layouts.iter().all(|(_, next)| *next == 0);
+    has_one_stable_layout && views.iter().all(NodeView::is_ready)
 }
 
 /// The result of comparing the digests of every partition's replicas.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
-pub struct Comparison {
+pub struct DigestComparison {
     /// The number of partitions for which at least two replicas returned a digest.
-    pub compared: usize,
+    pub compared_partitions: usize,
     /// The number of partitions for which only one replica returned a digest.
-    pub alone: usize,
+    pub single_replica_partitions: usize,
     /// The partitions whose replicas differ. Each maps to its node names, grouped by digest.
-    pub differing: BTreeMap<u32, Vec<Vec<String>>>,
+    pub divergent_partitions: BTreeMap<u32, Vec<Vec<String>>>,
     /// The names of the nodes that returned no digests.
-    pub silent: Vec<String>,
+    pub nodes_without_digests: Vec<String>,
 }
 
-impl Comparison {
+impl DigestComparison {
     /// Returns whether every node returned digests and all replicas match. A partition with a single replica
     /// counts as matching.
-    pub fn agrees(&self) -> bool {
-        self.compared + self.alone > 0 && self.differing.is_empty() && self.silent.is_empty()
+    pub fn is_converged(&self) -> bool {
+        self.compared_partitions + self.single_replica_partitions > 0
+            && self.divergent_partitions.is_empty()
+            && self.nodes_without_digests.is_empty()
     }
 }
 
 /// Compares each partition's digest across all the nodes in `views`.
-pub fn compare_digests(views: &[NodeView]) -> Comparison {
-    let mut comparison = Comparison::default();
+pub fn compare_digests(views: &[NodeView]) -> DigestComparison {
+    let mut comparison = DigestComparison::default();
     let mut partitions: BTreeMap<u32, BTreeMap<Bytes, Vec<String>>> = BTreeMap::new();
     for view in views {
         let name = &view.node.name;
         match &view.status {
             Ok(status) if !status.digests.is_empty() => {
                 for digest in &status.digests {
-                    let holders = partitions.entry(digest.partition).or_default();
-                    holders.entry(digest.digest.clone()).or_default().push(name.clone());
+                    let nodes_by_digest = partitions.entry(digest.partition).or_default();
+                    nodes_by_digest.entry(digest.digest.clone()).or_default().push(name.clone());
                 }
             }
-            _ => comparison.silent.push(name.clone()),
+            _ => comparison.nodes_without_digests.push(name.clone()),
         }
     }
-    for (partition, holders) in partitions {
-        match holders.values().map(Vec::len).sum::<usize>() {
-            0 | 1 => comparison.alone += 1,
-            _ => comparison.compared += 1,
+    for (partition, nodes_by_digest) in partitions {
+        match nodes_by_digest.values().map(Vec::len).sum::<usize>() {
+            0 | 1 => comparison.single_replica_partitions += 1,
+            _ => comparison.compared_partitions += 1,
         }
-        if holders.len() > 1 {
-            comparison.differing.insert(partition, holders.into_values().collect());
+        if nodes_by_digest.len() > 1 {
+            comparison.divergent_partitions.insert(partition, nodes_by_digest.into_values().collect());
         }
     }
     comparison
@@ -160,7 +171,7 @@ mod tests {
 
     use super::*;
 
-    fn view(name: &str, digests: &[(u32, &'static str)]) -> NodeView {
+    fn view_with_digests(name: &str, digests: &[(u32, &'static str)]) -> NodeView {
         let digest = |(partition, digest): &(u32, &'static str)| PartitionDigest {
             partition: *partition,
             digest: Bytes::from_static(digest.as_bytes()),
@@ -172,34 +183,43 @@ mod tests {
     }
 
     #[test]
-    fn equal_digests_agree() {
-        let views = [view("a", &[(0, "x"), (1, "y")]), view("b", &[(0, "x")]), view("c", &[(1, "y")])];
+    fn equal_digests_are_converged() {
+        let views = [
+            view_with_digests("a", &[(0, "x"), (1, "y")]),
+            view_with_digests("b", &[(0, "x")]),
+            view_with_digests("c", &[(1, "y")]),
+        ];
         let comparison = compare_digests(&views);
-        assert!(comparison.agrees());
-        assert_eq!(comparison.compared, 2);
+        assert!(comparison.is_converged());
+        assert_eq!(comparison.compared_partitions, 2);
     }
 
     #[test]
-    fn one_replica_agrees_with_itself_and_no_answer_with_nobody() {
-        let comparison = compare_digests(&[view("a", &[(0, "x"), (1, "y")])]);
-        assert!(comparison.agrees());
-        assert_eq!((comparison.compared, comparison.alone), (0, 2));
-        assert!(!compare_digests(&[]).agrees());
+    fn single_replica_is_converged_but_no_responses_is_not() {
+        let comparison = compare_digests(&[view_with_digests("a", &[(0, "x"), (1, "y")])]);
+        assert!(comparison.is_converged());
+        assert_eq!((comparison.compared_partitions, comparison.single_replica_partitions), (0, 2));
+        assert!(!compare_digests(&[]).is_converged());
     }
 
     #[test]
-    fn a_differing_replica_is_named() {
-        let comparison = compare_digests(&[view("a", &[(7, "x")]), view("b", &[(7, "z")])]);
-        assert!(!comparison.agrees());
-        assert_eq!(comparison.differing[&7], [["a"], ["b"]]);
+    fn reports_nodes_with_divergent_digests() {
+        let comparison =
+            compare_digests(&[view_with_digests("a", &[(7, "x")]), view_with_digests("b", &[(7, "z")])]);
+        assert!(!comparison.is_converged());
+        assert_eq!(comparison.divergent_partitions[&7], [["a"], ["b"]]);
     }
 
     #[test]
-    fn a_node_that_does_not_answer_is_no_agreement() {
-        let mut silent = view("b", &[]);
-        silent.status = Err("no answer".into());
-        let comparison = compare_digests(&[view("a", &[(0, "x")]), view("c", &[(0, "x")]), silent]);
-        assert!(!comparison.agrees());
-        assert_eq!(comparison.silent, ["b"]);
+    fn unreachable_node_prevents_convergence() {
+        let mut unreachable_node = view_with_digests("b", &[]);
+        unreachable_node.status = Err("no answer".into());
+        let comparison = compare_digests(&[
+            view_with_digests("a", &[(0, "x")]),
+            view_with_digests("c", &[(0, "x")]),
+            unreachable_node,
+        ]);
+        assert!(!comparison.is_converged());
+        assert_eq!(comparison.nodes_without_digests, ["b"]);
     }
 }

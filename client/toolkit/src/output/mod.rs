@@ -3,7 +3,7 @@
 //! Text from users or applications must never reach a terminal unescaped, so every line, note, table and
 //! error passes through [`plain`].
 
-mod plain;
+mod escape;
 mod table;
 
 use std::io::{self, IsTerminal, Write};
@@ -11,7 +11,7 @@ use std::io::{self, IsTerminal, Write};
 use clap::ValueEnum;
 use serde::Serialize;
 
-pub use self::plain::plain;
+pub use self::escape::escape_for_terminal;
 pub use self::table::Table;
 use crate::error::CliError;
 
@@ -47,71 +47,74 @@ impl Output {
     }
 
     /// Prints one line to standard output, escaping any line breaks in `text`. Does nothing in JSON mode.
-    pub fn line(&self, text: impl AsRef<str>) {
+    pub fn print_line(&self, text: impl AsRef<str>) {
         if !self.is_json() {
-            print(&mut io::stdout().lock(), &plain(text.as_ref()));
+            write_line(&mut io::stdout().lock(), &escape_for_terminal(text.as_ref()));
         }
     }
 
     /// Prints a table to standard output. Does nothing in JSON mode.
-    pub fn table(&self, table: &Table) {
+    pub fn print_table(&self, table: &Table) {
         for row in table.render() {
-            self.line(row);
+            self.print_line(row);
         }
     }
 
     /// Prints `value` as indented JSON. Does nothing in text mode.
-    pub fn json(&self, value: &impl Serialize) {
+    pub fn print_json(&self, value: &impl Serialize) {
         if self.is_json() {
             let text = serde_json::to_string_pretty(value).unwrap_or_default();
-            print(&mut io::stdout().lock(), &text);
+            write_line(&mut io::stdout().lock(), &text);
         }
     }
 
     /// Prints `value` as a single line of JSON, for streaming output. Does nothing in text mode.
-    pub fn json_line(&self, value: &impl Serialize) {
+    pub fn print_json_line(&self, value: &impl Serialize) {
         if self.is_json() {
             let text = serde_json::to_string(value).unwrap_or_default();
-            print(&mut io::stdout().lock(), &text);
+            write_line(&mut io::stdout().lock(), &text);
         }
     }
 
     /// Writes bytes to standard output without escaping, in either format.
-    pub fn raw(&self, bytes: &[u8]) {
+    pub fn print_raw(&self, bytes: &[u8]) {
         let mut out = io::stdout().lock();
         // Ignore errors: a closed pipe (`| head`) is not a failure of this command.
         let _ = out.write_all(bytes).and_then(|()| out.flush());
     }
 
     /// Prints an informational message to standard error. Does nothing in JSON mode.
-    pub fn note(&self, text: impl AsRef<str>) {
+    pub fn print_note(&self, text: impl AsRef<str>) {
         if !self.is_json() {
-            print(&mut io::stderr().lock(), &plain(text.as_ref()));
+            write_line(&mut io::stderr().lock(), &escape_for_terminal(text.as_ref()));
         }
     }
 
     /// Prints an error to standard error, as text or JSON, with credentials redacted.
-    pub fn error(&self, error: &CliError) {
+    pub fn print_error(&self, error: &CliError) {
         let text = if self.is_json() {
             error.to_json().to_string()
-        } else if let CliError::Partial(partial) = error {
+        } else if let CliError::PartialSuccess(partial) = error {
             let id = partial.new_id.as_ref().map(|id| format!("; the session ID is {}", id.reveal()));
             format!("partial success: {error}{}", id.unwrap_or_default())
-        } else if let CliError::Pending(_) = error {
+        } else if let CliError::RevocationPending(_) = error {
             error.to_string()
         } else {
             format!("error: {error}")
         };
         // Do not redact a partial success: it contains no address, and its session ID must stay intact.
-        let text =
-            if matches!(error, CliError::Partial(_)) { text } else { sojourn_net::hide_credentials(&text) };
+        let text = if matches!(error, CliError::PartialSuccess(_)) {
+            text
+        } else {
+            sojourn_net::hide_credentials(&text)
+        };
         // Keep the line breaks, which come from the command itself. The message may include the tail of a
         // node's log.
-        text.lines().for_each(|line| print(&mut io::stderr().lock(), &plain(line)));
+        text.lines().for_each(|line| write_line(&mut io::stderr().lock(), &escape_for_terminal(line)));
     }
 }
 
-fn print(out: &mut impl Write, text: &str) {
+fn write_line(out: &mut impl Write, text: &str) {
     // Ignore errors: a closed pipe (`| head`) is not a failure of this command.
     let _ = writeln!(out, "{text}");
 }
@@ -133,7 +136,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bytes_are_readable() {
+    fn formats_byte_counts_with_binary_units() {
         assert_eq!(human_bytes(0), "0 B");
         assert_eq!(human_bytes(1023), "1023 B");
         assert_eq!(human_bytes(1536), "1.5 KiB");

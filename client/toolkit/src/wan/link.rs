@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::shape::{Lane, Shape, Wire};
+use super::shape::{BandwidthLimiter, InOrderArrivals, LinkShape};
 use crate::host;
 
 /// Whether an emulated link forwards, holds or rejects traffic.
@@ -27,27 +27,27 @@ pub enum LinkMode {
 /// One direction of the link between two regions, shared by its connections.
 #[derive(Debug)]
 pub struct Link {
-    shape: Shape,
+    shape: LinkShape,
     mode: watch::Sender<LinkMode>,
-    wire: Mutex<Wire>,
+    bandwidth_limiter: Mutex<BandwidthLimiter>,
     rng: Mutex<StdRng>,
     bytes_total: AtomicU64,
 }
 
 impl Link {
     /// Creates a link in the `Up` mode.
-    pub(crate) fn new(shape: Shape) -> Self {
+    pub(crate) fn new(shape: LinkShape) -> Self {
         Self {
             shape,
             mode: watch::Sender::new(LinkMode::Up),
-            wire: Mutex::default(),
-            rng: Mutex::new(host::random()),
+            bandwidth_limiter: Mutex::default(),
+            rng: Mutex::new(host::new_rng()),
             bytes_total: AtomicU64::new(0),
         }
     }
 
     /// Returns the link's latency, jitter and bandwidth limit.
-    pub(crate) fn shape(&self) -> Shape {
+    pub(crate) fn shape(&self) -> LinkShape {
         self.shape
     }
 
@@ -67,17 +67,18 @@ impl Link {
     }
 
     /// Counts `bytes` as sent now, and returns the time at which they arrive at the other end.
-    pub(crate) fn schedule(&self, lane: &mut Lane, bytes: usize) -> Instant {
+    pub(crate) fn schedule_arrival(&self, arrival_order: &mut InOrderArrivals, bytes: usize) -> Instant {
         self.bytes_total.fetch_add(bytes as u64, Ordering::Relaxed);
-        let sent_at = self.wire.lock().sent_at(host::now(), bytes, &self.shape);
-        let draw = if self.shape.jitter.is_zero() { 0.0 } else { self.rng.lock().random_range(-1.0..=1.0) };
-        lane.arrives_at(sent_at, &self.shape, draw)
+        let sent_at = self.bandwidth_limiter.lock().schedule_transmission(host::now(), bytes, &self.shape);
+        let jitter_factor =
+            if self.shape.jitter.is_zero() { 0.0 } else { self.rng.lock().random_range(-1.0..=1.0) };
+        arrival_order.next_arrival(sent_at, &self.shape, jitter_factor)
     }
 
     /// Waits until `arrival` and until the link is up. Data held by a network partition incurs the link's
     /// latency again after the partition heals.
-    pub(crate) async fn deliver(&self, due: Instant) {
-        tokio::time::sleep_until(due).await;
+    pub(crate) async fn wait_for_delivery(&self, arrival: Instant) {
+        tokio::time::sleep_until(arrival).await;
         let mut mode = self.mode.subscribe();
         while *mode.borrow_and_update() != LinkMode::Up {
             if mode.changed().await.is_err() {
@@ -88,7 +89,7 @@ impl Link {
     }
 
     /// Waits until the link enters the `Reset` mode, in which connections must close.
-    pub(crate) async fn broken(&self) {
+    pub(crate) async fn wait_for_reset(&self) {
         let mut mode = self.mode.subscribe();
         // The sender lives as long as this link, so an error cannot happen.
         let _ = mode.wait_for(|mode| *mode == LinkMode::Reset).await;

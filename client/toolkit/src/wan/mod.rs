@@ -7,4 +7,4 @@ mod shape;
 
 pub use self::link::{Link, LinkMode};
 pub(crate) use self::proxy::Proxy;
-pub(crate) use self::shape::Shape;
+pub(crate) use self::shape::LinkShape;

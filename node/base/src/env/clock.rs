@@ -17,7 +17,7 @@ impl Now {
     /// Returns the wall-clock time minus the monotonic time, in milliseconds. The result changes only if a
     /// clock jumps or drifts.
     #[must_use]
-    pub fn wall_less_monotonic_ms(&self) -> i64 {
+    pub fn wall_minus_monotonic_ms(&self) -> i64 {
         let millis = |time: u128| i64::try_from(time).unwrap_or(i64::MAX);
         millis(self.wall_ms.into()).saturating_sub(millis(self.monotonic.as_millis()))
     }
@@ -45,7 +45,7 @@ pub trait Clock: Send + Sync + 'static {
 /// The operating system's clocks.
 #[derive(Debug)]
 pub struct SystemClock {
-    started: Instant,
+    started_at: Instant,
 }
 
 impl SystemClock {
@@ -53,7 +53,7 @@ impl SystemClock {
     #[must_use]
     #[allow(clippy::disallowed_methods, reason = "this is the seam")]
     pub fn new() -> Self {
-        Self { started: Instant::now() }
+        Self { started_at: Instant::now() }
     }
 }
 
@@ -71,10 +71,18 @@ impl Clock for SystemClock {
     }
 
     fn monotonic(&self) -> Duration {
-        self.started.elapsed()
+        self.started_at.elapsed()
     }
 
     fn cpu_us(&self) -> u64 {
         process_cpu_us()
+    }
+}
+
+impl Now {
+    #[deprecated(note = "renamed to `wall_minus_monotonic_ms`")]
+    #[doc(hidden)]
+    pub fn wall_less_monotonic_ms(&self) -> i64 {
+        self.wall_minus_monotonic_ms()
     }
 }

@@ -7,11 +7,11 @@ const TICK_US: u64 = 10_000;
 /// without `/proc`.
 #[must_use]
 pub fn process_cpu_us() -> u64 {
-    std::fs::read_to_string("/proc/self/stat").ok().and_then(|stat| parse(&stat)).unwrap_or(0)
+    std::fs::read_to_string("/proc/self/stat").ok().and_then(|stat| parse_cpu_us(&stat)).unwrap_or(0)
 }
 
 /// Returns the sum of `utime` and `stime` (fields 14 and 15 of `/proc/self/stat`), in microseconds.
-fn parse(stat: &str) -> Option<u64> {
+fn parse_cpu_us(stat: &str) -> Option<u64> {
     // The command name (field 2) may contain spaces and parentheses, so count fields from its closing
     // parenthesis.
     let (_, after_command) = stat.rsplit_once(')')?;
@@ -26,7 +26,7 @@ mod tests {
     #[test]
     fn user_and_system_time_are_added() {
         let stat = "7 (a b) c) S 1 2 3 4 5 6 7 8 9 10 250 50 0 0 20";
-        assert_eq!(super::parse(stat), Some(3_000_000));
-        assert_eq!(super::parse("7 (a) S 1"), None);
+        assert_eq!(super::parse_cpu_us(stat), Some(3_000_000));
+        assert_eq!(super::parse_cpu_us("7 (a) S 1"), None);
     }
 }

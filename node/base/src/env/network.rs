@@ -63,7 +63,7 @@ impl Listener for TcpListener {
     async fn accept(&mut self) -> io::Result<(Box<dyn Connection>, Endpoints)> {
         let (stream, peer) = TcpListener::accept(self).await?;
         stream.set_nodelay(true)?;
-        detect_vanished_peer(&stream)?;
+        enable_keepalive(&stream)?;
         let endpoints = Endpoints { peer: peer.to_string(), local: stream.local_addr()?.to_string() };
         Ok((Box::new(stream), endpoints))
     }
@@ -75,7 +75,7 @@ impl Listener for TcpListener {
 
 /// Enables TCP keepalive, so that the kernel closes the connection if the peer disappears. This frees the
 /// peer's connection slot.
-fn detect_vanished_peer(stream: &TcpStream) -> io::Result<()> {
+fn enable_keepalive(stream: &TcpStream) -> io::Result<()> {
     let socket = SockRef::from(stream);
     // No probes are sent while data is unacknowledged, and retransmission alone takes 15 minutes to give up.
     #[cfg(target_os = "linux")]
@@ -97,6 +97,6 @@ impl Network for TcpNetwork {
     }
 
     async fn resolve(&self, address: &str) -> io::Result<Vec<String>> {
-        Ok(tokio::net::lookup_host(address).await?.map(|found| found.to_string()).collect())
+        Ok(tokio::net::lookup_host(address).await?.map(|resolved| resolved.to_string()).collect())
     }
 }

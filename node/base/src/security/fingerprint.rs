@@ -4,24 +4,24 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-const BYTES: usize = 8;
+const FINGERPRINT_BYTES: usize = 8;
 
 /// A short identifier for a cluster key, which is safe to display, log and send to peers.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(into = "String", try_from = "String")]
-pub struct KeyFingerprint([u8; BYTES]);
+pub struct KeyFingerprint([u8; FINGERPRINT_BYTES]);
 
 /// A string could not be parsed as a key fingerprint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a fingerprint must be four groups of four hexadecimal digits")]
-pub struct NoFingerprint;
+pub struct ParseFingerprintError;
 
 impl KeyFingerprint {
     /// Creates a fingerprint from the first bytes of `hash`. The hash must not be used for any other purpose,
     /// because the fingerprint is public.
-    pub(super) fn of_hash(hash: &[u8; 32]) -> Self {
-        let mut bytes = [0; BYTES];
-        bytes.copy_from_slice(&hash[..BYTES]);
+    pub(super) fn from_hash(hash: &[u8; 32]) -> Self {
+        let mut bytes = [0; FINGERPRINT_BYTES];
+        bytes.copy_from_slice(&hash[..FINGERPRINT_BYTES]);
         Self(bytes)
     }
 
@@ -58,15 +58,15 @@ impl From<KeyFingerprint> for String {
 }
 
 impl TryFrom<String> for KeyFingerprint {
-    type Error = NoFingerprint;
+    type Error = ParseFingerprintError;
 
-    fn try_from(text: String) -> Result<Self, NoFingerprint> {
+    fn try_from(text: String) -> Result<Self, ParseFingerprintError> {
         let digits: String = text.chars().filter(|digit| *digit != '-').collect();
-        let number = u64::from_str_radix(&digits, 16).map_err(|_| NoFingerprint)?;
+        let number = u64::from_str_radix(&digits, 16).map_err(|_| ParseFingerprintError)?;
         let fingerprint = Self(number.to_be_bytes());
         // Accept only the canonical form. `from_str_radix` also allows a sign, uppercase letters and fewer
         // digits.
-        if fingerprint.to_string() == text { Ok(fingerprint) } else { Err(NoFingerprint) }
+        if fingerprint.to_string() == text { Ok(fingerprint) } else { Err(ParseFingerprintError) }
     }
 }
 
@@ -75,14 +75,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_is_shown_in_groups_and_read_back() {
-        let shown = "00ff-1234-abcd-0007".to_owned();
-        let fingerprint = KeyFingerprint::try_from(shown.clone()).unwrap();
-        assert_eq!(fingerprint.to_string(), shown);
+    fn round_trips_and_rejects_non_canonical_text() {
+        let text = "00ff-1234-abcd-0007".to_owned();
+        let fingerprint = KeyFingerprint::try_from(text.clone()).unwrap();
+        assert_eq!(fingerprint.to_string(), text);
         assert_eq!(KeyFingerprint::from_bytes(&fingerprint.to_bytes()), Some(fingerprint));
         for wrong in ["", "00ff1234abcd0007", "00ff-1234-abcd", "00FF-1234-abcd-0007", "+0ff-1234-abcd-0007"]
         {
-            assert_eq!(KeyFingerprint::try_from(wrong.to_owned()), Err(NoFingerprint), "{wrong}");
+            assert_eq!(KeyFingerprint::try_from(wrong.to_owned()), Err(ParseFingerprintError), "{wrong}");
         }
         assert_eq!(KeyFingerprint::from_bytes(&[1; 7]), None);
     }

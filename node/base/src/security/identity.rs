@@ -6,7 +6,7 @@ use std::fmt;
 use x509_parser::extensions::GeneralName;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
-const SCHEME: &str = "sojourn://";
+const URI_PREFIX: &str = "sojourn://";
 
 /// Maximum length of a cluster ID, region name, node name or client name, in bytes.
 pub const NAME_BYTES_MAX: usize = 64;
@@ -68,15 +68,15 @@ impl PeerIdentity {
     /// # Errors
     /// Fails unless the certificate has exactly one well-formed URI SAN, and that URI names `cluster_id`.
     pub fn from_certificate(der: &[u8], cluster_id: &str) -> Result<Self, IdentityError> {
-        Self::parse(&uri_of(der)?, cluster_id)
+        Self::parse(&extract_uri_san(der)?, cluster_id)
     }
 
     /// Extracts the cluster ID and the identity from a DER certificate of any cluster.
     ///
     /// # Errors
     /// Fails unless the certificate has exactly one well-formed URI SAN.
-    pub fn read(der: &[u8]) -> Result<(String, Self), IdentityError> {
-        Self::parse_any(&uri_of(der)?)
+    pub fn cluster_and_identity_from_certificate(der: &[u8]) -> Result<(String, Self), IdentityError> {
+        Self::parse_with_cluster_id(&extract_uri_san(der)?)
     }
 
     /// Parses an identity URI.
@@ -84,16 +84,16 @@ impl PeerIdentity {
     /// # Errors
     /// Fails if the URI is malformed, or names a cluster other than `cluster_id`.
     pub fn parse(uri: &str, cluster_id: &str) -> Result<Self, IdentityError> {
-        let (actual, identity) = Self::parse_any(uri)?;
+        let (actual, identity) = Self::parse_with_cluster_id(uri)?;
         if actual != cluster_id {
             return Err(IdentityError::ForeignCluster { expected: cluster_id.to_owned(), actual });
         }
         Ok(identity)
     }
 
-    fn parse_any(uri: &str) -> Result<(String, Self), IdentityError> {
+    fn parse_with_cluster_id(uri: &str) -> Result<(String, Self), IdentityError> {
         let malformed = || IdentityError::Malformed { uri: uri.chars().take(256).collect() };
-        let parts: Vec<&str> = uri.strip_prefix(SCHEME).ok_or_else(malformed)?.split('/').collect();
+        let parts: Vec<&str> = uri.strip_prefix(URI_PREFIX).ok_or_else(malformed)?.split('/').collect();
         let (cluster, identity) = match parts.as_slice() {
             [cluster, "node", region, name] if valid_name(region) && valid_name(name) => {
                 (*cluster, Self::Node { name: (*name).to_owned(), region: (*region).to_owned() })
@@ -113,14 +113,14 @@ impl PeerIdentity {
     #[must_use]
     pub fn uri(&self, cluster_id: &str) -> String {
         match self {
-            Self::Node { name, region } => format!("{SCHEME}{cluster_id}/node/{region}/{name}"),
-            Self::Client { name } => format!("{SCHEME}{cluster_id}/client/{name}"),
+            Self::Node { name, region } => format!("{URI_PREFIX}{cluster_id}/node/{region}/{name}"),
+            Self::Client { name } => format!("{URI_PREFIX}{cluster_id}/client/{name}"),
         }
     }
 }
 
 /// Returns the URI SAN of a DER certificate. Fails unless there is exactly one.
-fn uri_of(der: &[u8]) -> Result<String, IdentityError> {
+fn extract_uri_san(der: &[u8]) -> Result<String, IdentityError> {
     let (_, certificate) = X509Certificate::from_der(der).map_err(|_| IdentityError::Unreadable)?;
     let names = certificate.subject_alternative_name().map_err(|_| IdentityError::Unreadable)?;
     let mut uris = names
@@ -151,11 +151,19 @@ pub fn valid_name(name: &str) -> bool {
     !name.is_empty() && name.len() <= NAME_BYTES_MAX && name.bytes().all(allowed)
 }
 
+impl PeerIdentity {
+    #[deprecated(note = "renamed to `cluster_and_identity_from_certificate`")]
+    #[doc(hidden)]
+    pub fn read(der: &[u8]) -> Result<(String, Self), IdentityError> {
+        Self::cluster_and_identity_from_certificate(der)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn certificate(uris: &[&str]) -> Vec<u8> {
+    fn certificate_with_uris(uris: &[&str]) -> Vec<u8> {
         let mut params = rcgen::CertificateParams::new(vec!["localhost".into()]).unwrap();
         for uri in uris {
             params.subject_alt_names.push(rcgen::SanType::URI((*uri).try_into().unwrap()));
@@ -164,39 +172,40 @@ mod tests {
         params.self_signed(&key).unwrap().der().to_vec()
     }
 
-    fn node(region: &str, name: &str) -> PeerIdentity {
+    fn node_identity(region: &str, name: &str) -> PeerIdentity {
         PeerIdentity::Node { name: name.into(), region: region.into() }
     }
 
     #[test]
-    fn a_certificate_with_one_uri_name_is_an_identity() {
-        let der = certificate(&["sojourn://dev/node/eu/eu-1"]);
-        assert_eq!(PeerIdentity::from_certificate(&der, "dev"), Ok(node("eu", "eu-1")));
-        let der = certificate(&["sojourn://dev/client/shop"]);
+    fn extracts_identity_from_single_uri_san() {
+        let der = certificate_with_uris(&["sojourn://dev/node/eu/eu-1"]);
+        assert_eq!(PeerIdentity::from_certificate(&der, "dev"), Ok(node_identity("eu", "eu-1")));
+        let der = certificate_with_uris(&["sojourn://dev/client/shop"]);
         let shop = PeerIdentity::Client { name: "shop".into() };
         assert_eq!(PeerIdentity::from_certificate(&der, "dev"), Ok(shop));
     }
 
     #[test]
-    fn none_or_two_uri_names_are_refused() {
-        let refused = |uris: &[&str]| PeerIdentity::from_certificate(&certificate(uris), "dev");
-        assert_eq!(refused(&[]), Err(IdentityError::UriNames { count: 0 }));
+    fn rejects_zero_or_multiple_uri_sans() {
+        let identity_from =
+            |uris: &[&str]| PeerIdentity::from_certificate(&certificate_with_uris(uris), "dev");
+        assert_eq!(identity_from(&[]), Err(IdentityError::UriNames { count: 0 }));
         let two = ["sojourn://dev/node/eu/eu-1", "sojourn://dev/client/shop"];
-        assert_eq!(refused(&two), Err(IdentityError::UriNames { count: 2 }));
+        assert_eq!(identity_from(&two), Err(IdentityError::UriNames { count: 2 }));
         assert_eq!(
-            refused(&["sojourn://dev/client/a", "https://x.example"]).unwrap_err(),
+            identity_from(&["sojourn://dev/client/a", "https://x.example"]).unwrap_err(),
             IdentityError::UriNames { count: 2 }
         );
     }
 
     #[test]
-    fn a_foreign_cluster_is_named() {
+    fn error_names_foreign_cluster() {
         let error = PeerIdentity::parse("sojourn://prod/client/a", "dev").unwrap_err();
         assert_eq!(error, IdentityError::ForeignCluster { expected: "dev".into(), actual: "prod".into() });
     }
 
     #[test]
-    fn malformed_names_are_refused() {
+    fn rejects_malformed_uris() {
         for uri in [
             "spiffe://dev/node/eu/a",
             "sojourn://dev/node/eu",
@@ -214,8 +223,8 @@ mod tests {
     }
 
     #[test]
-    fn uri_names_round_trip() {
-        for identity in [node("eu", "eu-1"), PeerIdentity::Client { name: "shop".into() }] {
+    fn identity_uris_round_trip() {
+        for identity in [node_identity("eu", "eu-1"), PeerIdentity::Client { name: "shop".into() }] {
             assert_eq!(PeerIdentity::parse(&identity.uri("dev"), "dev"), Ok(identity));
         }
     }

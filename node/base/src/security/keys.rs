@@ -43,11 +43,11 @@ impl ClusterKey {
     /// # Errors
     /// Fails if the file cannot be read or has any other content.
     pub fn read(path: &Path) -> Result<Self, KeyError> {
-        let shown = || text::display_path(path);
+        let printable_path = || text::display_path(path);
         let text = text::read(path)
-            .map_err(|error| KeyError::Unreadable { path: shown(), detail: error.to_string() })?;
+            .map_err(|error| KeyError::Unreadable { path: printable_path(), detail: error.to_string() })?;
         let key = Self::parse(text.trim());
-        key.ok_or_else(|| KeyError::Malformed { path: shown() })
+        key.ok_or_else(|| KeyError::Malformed { path: printable_path() })
     }
 
     /// Parses a key from exactly 64 hexadecimal digits. Returns `None` for any other input.
@@ -59,7 +59,7 @@ impl ClusterKey {
         }
         let mut bytes = [0; 32];
         for (byte, pair) in bytes.iter_mut().zip(digits.chunks_exact(2)) {
-            *byte = hex_digit(pair[0])? << 4 | hex_digit(pair[1])?;
+            *byte = parse_hex_digit(pair[0])? << 4 | parse_hex_digit(pair[1])?;
         }
         Some(Self { bytes })
     }
@@ -92,7 +92,7 @@ impl ClusterKey {
     #[must_use]
     pub fn fingerprint(&self) -> KeyFingerprint {
         let material = if sojourn_model::injected_bug!(KeysLookAlike) { [0; 32] } else { self.bytes };
-        KeyFingerprint::of_hash(&blake3::derive_key(FINGERPRINT_CONTEXT, &material))
+        KeyFingerprint::from_hash(&blake3::derive_key(FINGERPRINT_CONTEXT, &material))
     }
 }
 
@@ -108,7 +108,7 @@ impl std::fmt::Debug for ClusterKey {
     }
 }
 
-fn hex_digit(digit: u8) -> Option<u8> {
+fn parse_hex_digit(digit: u8) -> Option<u8> {
     char::from(digit).to_digit(16).and_then(|value| u8::try_from(value).ok())
 }
 
@@ -117,7 +117,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_file_is_read() {
+    fn reads_key_file() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("cluster.key");
         std::fs::write(&path, format!("{}\n", "0f".repeat(32))).unwrap();
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn other_files_are_refused_without_showing_them() {
+    fn rejects_malformed_key_file_without_leaking_contents() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("cluster.key");
         for text in ["", "secret-but-short", &"0g".repeat(32), &"0f".repeat(33)] {
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn derived_keys_differ_and_debug_shows_nothing() {
+    fn derived_keys_differ_and_debug_output_is_redacted() {
         let key = ClusterKey::parse(&"0f".repeat(32)).unwrap();
         assert_ne!(key.session_secret(), key.at_rest_key());
         let fingerprint = key.fingerprint().to_bytes();

@@ -13,5 +13,10 @@ pub use fingerprint::KeyFingerprint;
 pub use id_keys::IdKeys;
 pub use identity::{IdentityError, PeerIdentity};
 pub use keys::ClusterKey;
-pub use password::{PasswordFile, Passwords, password_in};
-pub use tls::{NodeTls, TlsError, TlsFiles, WARNING_DAYS};
+pub use password::{PasswordFile, Passwords, extract_password};
+pub use tls::{CERTIFICATE_EXPIRY_WARNING_DAYS, NodeTls, TlsError, TlsFiles};
+
+// Former names of the items above.
+#[allow(deprecated, reason = "released paths keep working")]
+#[doc(hidden)]
+pub use {self::password::password_in, self::tls::WARNING_DAYS};

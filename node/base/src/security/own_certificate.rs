@@ -9,58 +9,62 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::WebPkiClientVerifier;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
-use super::tls::{Parts, provider};
+use super::tls::{TlsMaterial, crypto_provider};
 
 /// Returns the certificate's expiry time in milliseconds since the Unix epoch, or 0 if the certificate cannot
 /// be parsed.
 pub(super) fn expires_at_ms(leaf: &[u8]) -> u64 {
-    let read = X509Certificate::from_der(leaf).ok();
-    let seconds = read.map_or(0, |(_, certificate)| certificate.validity().not_after.timestamp());
+    let parsed = X509Certificate::from_der(leaf).ok();
+    let seconds = parsed.map_or(0, |(_, certificate)| certificate.validity().not_after.timestamp());
     u64::try_from(seconds).unwrap_or_default().saturating_mul(1_000)
 }
 
 /// Verifies the node's certificate as peers would, both as a server at `host` and as a client. Returns a
 /// message for each problem.
-pub(super) fn problems(parts: &Parts, host: &str, now: UnixTime) -> Vec<String> {
-    let Some((leaf, intermediates)) = parts.chain.split_first() else { return Vec::new() };
-    let refusals =
-        [as_server(parts, leaf, intermediates, host, now), as_client(parts, leaf, intermediates, now)];
-    let mut told: Vec<String> = refusals.into_iter().filter_map(Result::err).collect();
+pub(super) fn find_problems(material: &TlsMaterial, host: &str, now: UnixTime) -> Vec<String> {
+    let Some((leaf, intermediates)) = material.chain.split_first() else { return Vec::new() };
+    let results = [
+        verify_as_server(material, leaf, intermediates, host, now),
+        verify_as_client(material, leaf, intermediates, now),
+    ];
+    let mut messages: Vec<String> = results.into_iter().filter_map(Result::err).collect();
     // Most problems fail both checks with the same message.
-    told.dedup();
-    told
+    messages.dedup();
+    messages
 }
 
-fn as_server(
-    parts: &Parts,
+fn verify_as_server(
+    material: &TlsMaterial,
     leaf: &CertificateDer<'_>,
     intermediates: &[CertificateDer<'_>],
     host: &str,
     now: UnixTime,
 ) -> Result<(), String> {
-    let verifier = WebPkiServerVerifier::builder_with_provider(parts.trust.roots.clone(), provider()).build();
+    let verifier =
+        WebPkiServerVerifier::builder_with_provider(material.trust.roots.clone(), crypto_provider()).build();
     let verifier = verifier.map_err(|error| error.to_string())?;
     let name = ServerName::try_from(host.to_owned())
         .map_err(|_| format!("node.advertise: {host:?} is not a valid host name or IP address"))?;
     let verified = verifier.verify_server_cert(leaf, intermediates, &name, &[], now);
-    verified.map(drop).map_err(|error| remedy(&error, "serverAuth", host))
+    verified.map(drop).map_err(|error| explain_certificate_error(&error, "serverAuth", host))
 }
 
-fn as_client(
-    parts: &Parts,
+fn verify_as_client(
+    material: &TlsMaterial,
     leaf: &CertificateDer<'_>,
     intermediates: &[CertificateDer<'_>],
     now: UnixTime,
 ) -> Result<(), String> {
     let verifier =
-        WebPkiClientVerifier::builder_with_provider(Arc::clone(&parts.trust.roots), provider()).build();
+        WebPkiClientVerifier::builder_with_provider(Arc::clone(&material.trust.roots), crypto_provider())
+            .build();
     let verifier = verifier.map_err(|error| error.to_string())?;
     let verified = verifier.verify_client_cert(leaf, intermediates, now);
-    verified.map(drop).map_err(|error| remedy(&error, "clientAuth", ""))
+    verified.map(drop).map_err(|error| explain_certificate_error(&error, "clientAuth", ""))
 }
 
 /// Returns a message that explains a certificate verification error and how to fix it.
-fn remedy(error: &rustls::Error, usage: &str, host: &str) -> String {
+fn explain_certificate_error(error: &rustls::Error, usage: &str, host: &str) -> String {
     use CertificateError as E;
     let rustls::Error::InvalidCertificate(problem) = error else { return error.to_string() };
     match problem {

@@ -28,7 +28,7 @@ impl PasswordFile {
     pub fn read(&self) -> Result<(blake3::Hash, Option<String>), String> {
         let file = format!("{} ({})", text::display_path(&self.path), self.setting);
         let text = text::read(&self.path).map_err(|error| format!("cannot read {file}: {error}"))?;
-        let password = password_in(&text);
+        let password = extract_password(&text);
         if password.chars().count() < PASSWORD_CHARACTERS_MIN {
             return Err(format!(
                 "the password in {file} must be at least {PASSWORD_CHARACTERS_MIN} characters long"
@@ -49,21 +49,21 @@ impl PasswordFile {
 /// Extracts the password from a file's text. Removes a leading byte order mark, and the trailing line breaks
 /// that editors and `echo` add.
 #[must_use]
-pub fn password_in(text: &str) -> &str {
+pub fn extract_password(text: &str) -> &str {
     text.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n'])
 }
 
 /// The passwords for one port, by user name. Only their hashes are kept in memory.
-pub struct Passwords(BTreeMap<String, (PasswordFile, Mutex<Current>)>);
+pub struct Passwords(BTreeMap<String, (PasswordFile, Mutex<PasswordState>)>);
 
 #[derive(Default)]
-struct Current {
+struct PasswordState {
     /// The hash of the current password. `None` until the file has been read successfully.
     hash: Option<blake3::Hash>,
     /// Canceled when the password changes, which ends the logins that used it.
-    replaced: CancellationToken,
+    password_changed: CancellationToken,
     /// The error from the most recent read, or `None` if that read succeeded.
-    problem: Option<String>,
+    last_error: Option<String>,
 }
 
 impl Passwords {
@@ -79,16 +79,16 @@ impl Passwords {
     /// Reads all password files again. If a file is unusable, its previous password stays valid.
     pub fn reload(&self) {
         for (file, current) in self.0.values() {
-            let read = file.read();
-            current.lock().update(&file.setting, read);
+            let result = file.read();
+            current.lock().update(&file.setting, result);
         }
     }
 
     /// Returns the error for the first user whose password has never been loaded, if there is one.
     #[must_use]
-    pub fn problem(&self) -> Option<String> {
+    pub fn load_error(&self) -> Option<String> {
         let mut passwords = self.0.values().map(|(_, current)| current.lock());
-        passwords.find(|current| current.hash.is_none())?.problem.clone()
+        passwords.find(|current| current.hash.is_none())?.last_error.clone()
     }
 
     /// Returns whether no password is configured.
@@ -99,31 +99,31 @@ impl Passwords {
 
     /// Returns whether a password is configured for `user`.
     #[must_use]
-    pub fn has(&self, user: &str) -> bool {
+    pub fn has_user(&self, user: &str) -> bool {
         self.0.contains_key(user)
     }
 
     /// Verifies a user's password. If it is correct, returns a token that is canceled when the password
     /// changes.
     #[must_use]
-    pub fn check(&self, user: &str, password: &[u8]) -> Option<CancellationToken> {
-        let given = blake3::hash(password);
+    pub fn verify(&self, user: &str, password: &[u8]) -> Option<CancellationToken> {
+        let presented_hash = blake3::hash(password);
         let current = self.0.get(user)?.1.lock();
         // `blake3::Hash` compares in constant time, which prevents timing attacks.
-        (current.hash == Some(given)).then(|| current.replaced.child_token())
+        (current.hash == Some(presented_hash)).then(|| current.password_changed.child_token())
     }
 }
 
-impl Current {
-    fn update(&mut self, setting: &str, read: Result<(blake3::Hash, Option<String>), String>) {
-        let earlier_problem = std::mem::replace(&mut self.problem, read.as_ref().err().cloned());
-        match read {
+impl PasswordState {
+    fn update(&mut self, setting: &str, result: Result<(blake3::Hash, Option<String>), String>) {
+        let previous_error = std::mem::replace(&mut self.last_error, result.as_ref().err().cloned());
+        match result {
             Ok((hash, warning)) if self.hash != Some(hash) => {
                 if let Some(warning) = warning {
                     crate::warn!("{warning}");
                 }
                 if self.hash.replace(hash).is_some() {
-                    std::mem::take(&mut self.replaced).cancel();
+                    std::mem::take(&mut self.password_changed).cancel();
                     crate::info!(
                         setting,
                         "reloaded a password; logins that used the old password have been ended"
@@ -131,7 +131,7 @@ impl Current {
                 }
             }
             // Log only a new error, so that repeated reloads of the same broken file do not flood the log.
-            Err(error) if self.hash.is_some() && earlier_problem != self.problem => {
+            Err(error) if self.hash.is_some() && previous_error != self.last_error => {
                 crate::error!(error, "cannot reload a password; the old one remains valid");
             }
             _ => {}
@@ -139,12 +139,18 @@ impl Current {
     }
 }
 
+#[deprecated(note = "renamed to `extract_password`")]
+#[doc(hidden)]
+pub fn password_in(text: &str) -> &str {
+    extract_password(text)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn a_password_is_read_as_people_save_it() {
+    fn strips_trailing_newline_and_warns_about_other_whitespace() {
         let dir = tempfile::tempdir().unwrap();
         let file = PasswordFile { path: dir.path().join("password"), setting: "a.setting".to_owned() };
         assert!(file.read().unwrap_err().contains("a.setting"));
@@ -166,20 +172,20 @@ mod tests {
     }
 
     #[test]
-    fn only_a_new_password_ends_logins() {
+    fn reload_ends_logins_only_if_password_changed() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("password");
         std::fs::write(&path, "correct horse").unwrap();
         let passwords = Passwords::read(
             [("ada".into(), PasswordFile { path: path.clone(), setting: String::new() })].into(),
         );
-        let login = passwords.check("ada", b"correct horse").unwrap();
+        let login = passwords.verify("ada", b"correct horse").unwrap();
         for (saved, is_replaced) in [("correct horse\n", false), ("", false), ("battery staple", true)] {
             std::fs::write(&path, saved).unwrap();
             passwords.reload();
             assert_eq!(login.is_cancelled(), is_replaced);
-            assert_eq!(passwords.check("ada", b"correct horse").is_none(), is_replaced);
+            assert_eq!(passwords.verify("ada", b"correct horse").is_none(), is_replaced);
         }
-        assert!(passwords.check("ada", b"battery staple").is_some_and(|login| !login.is_cancelled()));
+        assert!(passwords.verify("ada", b"battery staple").is_some_and(|login| !login.is_cancelled()));
     }
 }

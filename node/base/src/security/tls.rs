@@ -19,13 +19,13 @@ use tokio::sync::watch;
 
 use super::identity::{IdentityError, PeerIdentity};
 use super::own_certificate;
-use super::trust::{ClientVerifier, Trust, is_signed_by_any};
+use super::trust::{CrlClientVerifier, TrustStore, is_signed_by_any};
 use crate::env::Clock;
 
 const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
 
 /// The number of days before its certificate expires at which a node starts to log warnings.
-pub const WARNING_DAYS: u64 = 30;
+pub const CERTIFICATE_EXPIRY_WARNING_DAYS: u64 = 30;
 
 /// The paths of a node's TLS files.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -45,19 +45,19 @@ pub struct TlsFiles {
 /// A node's loaded TLS configuration. All clones share it, so a reload affects every clone.
 #[derive(Clone)]
 pub struct NodeTls {
-    current: Arc<watch::Sender<Loaded>>,
+    configs: Arc<watch::Sender<TlsConfigs>>,
     /// The cluster ID that every peer's certificate must contain.
     pub cluster_id: Arc<str>,
 }
 
 /// The rustls configurations built from one version of the TLS files.
 #[derive(Clone)]
-struct Loaded {
+struct TlsConfigs {
     server: Arc<ServerConfig>,
     client: Arc<ClientConfig>,
     /// The server configuration that does not request a client certificate.
-    open: Arc<ServerConfig>,
-    parts: Arc<Parts>,
+    server_without_client_auth: Arc<ServerConfig>,
+    material: Arc<TlsMaterial>,
 }
 
 /// An error from loading a node's TLS configuration.
@@ -75,7 +75,7 @@ pub enum TlsError {
     },
     /// The private key does not match the certificate, or cannot be used.
     #[error("cannot use the certificate {cert_path} with the key {key_path}: {reason}")]
-    Pair {
+    InvalidKeyPair {
         /// The path of the certificate file.
         cert_path: String,
         /// The path of the private key file.
@@ -116,53 +116,54 @@ impl NodeTls {
     pub fn load(
         files: &TlsFiles,
         cluster_id: &str,
-        own: &PeerIdentity,
+        own_identity: &PeerIdentity,
         clock: Arc<dyn Clock>,
     ) -> Result<Self, TlsError> {
         let chain = read_pem("the certificate", &files.cert_file, pem::certificates)?;
         let key = read_pem("the private key", &files.key_file, pem::private_key)?;
-        let certified = pem::certified_key(&chain, &key).map_err(|reason| TlsError::Pair {
+        let certified = pem::certified_key(&chain, &key).map_err(|reason| TlsError::InvalidKeyPair {
             cert_path: files.cert_file.display().to_string(),
             key_path: files.key_file.display().to_string(),
             reason,
         })?;
-        check_own_identity(&files.cert_file, &chain, cluster_id, own)?;
+        check_own_identity(&files.cert_file, &chain, cluster_id, own_identity)?;
         let trust = Arc::new(load_trust(files, &chain)?);
-        let parts = Arc::new(Parts { trust, chain, own: Arc::new(certified.into()), clock });
-        let loaded = Loaded {
-            server: Arc::new(parts.server()?),
-            client: Arc::new(parts.client()?),
-            open: Arc::new(parts.open_server()?),
-            parts,
+        let material =
+            Arc::new(TlsMaterial { trust, chain, certified_key: Arc::new(certified.into()), clock });
+        let loaded = TlsConfigs {
+            server: Arc::new(material.build_server_config()?),
+            client: Arc::new(material.build_client_config()?),
+            server_without_client_auth: Arc::new(material.build_server_config_without_client_auth()?),
+            material,
         };
-        let current = Arc::new(watch::Sender::new(loaded));
-        Ok(Self { current, cluster_id: Arc::from(cluster_id) })
+        let configs = Arc::new(watch::Sender::new(loaded));
+        Ok(Self { configs, cluster_id: Arc::from(cluster_id) })
     }
 
     /// Returns the server configuration, which requires a client certificate.
     #[must_use]
     pub fn server(&self) -> Arc<ServerConfig> {
-        self.current.borrow().server.clone()
+        self.configs.borrow().server.clone()
     }
 
     /// Returns a server configuration that does not request a client certificate, for clients that log in
     /// with a password.
     #[must_use]
-    pub fn server_for_anyone(&self) -> Arc<ServerConfig> {
-        self.current.borrow().open.clone()
+    pub fn server_without_client_auth(&self) -> Arc<ServerConfig> {
+        self.configs.borrow().server_without_client_auth.clone()
     }
 
     /// Returns the client configuration for connecting to other nodes.
     #[must_use]
     pub fn client(&self) -> Arc<ClientConfig> {
-        self.current.borrow().client.clone()
+        self.configs.borrow().client.clone()
     }
 
     /// Switches to the configuration in `renewed` for new connections. Existing connections stay open, unless
     /// their peer is no longer trusted.
     pub fn renew(&self, renewed: &Self) {
-        let loaded = renewed.current.borrow().clone();
-        self.current.send_replace(loaded);
+        let loaded = renewed.configs.borrow().clone();
+        self.configs.send_replace(loaded);
     }
 
     /// Watches whether the certificate `chain` of a newly connected peer stays trusted across reloads.
@@ -170,15 +171,15 @@ impl NodeTls {
     /// Returns `None` if the chain is not trusted now. Otherwise, returns a future that completes when a CRL
     /// revokes the certificate or its CA is removed.
     #[must_use]
-    pub fn follow_trust(&self, chain: Vec<CertificateDer<'static>>) -> Option<BoxFuture<'static, ()>> {
-        let current = self.current.clone();
+    pub fn watch_peer_trust(&self, chain: Vec<CertificateDer<'static>>) -> Option<BoxFuture<'static, ()>> {
+        let current = self.configs.clone();
         let mut reloads = current.subscribe();
         // Always verify at the time of the handshake, so that a certificate's expiry does not close an open
         // connection.
-        let time = reloads.borrow().parts.now();
-        let is_trusted = move |reloads: &mut watch::Receiver<Loaded>| {
-            let trust = reloads.borrow_and_update().parts.trust.clone();
-            trust.allows(&chain, time)
+        let handshake_time = reloads.borrow().material.now();
+        let is_trusted = move |reloads: &mut watch::Receiver<TlsConfigs>| {
+            let trust = reloads.borrow_and_update().material.trust.clone();
+            trust.is_trusted(&chain, handshake_time)
         };
         is_trusted(&mut reloads).then(|| -> BoxFuture<'static, ()> {
             Box::pin(async move {
@@ -193,63 +194,64 @@ impl NodeTls {
     /// Returns the expiry time of the node's certificate, in milliseconds since the Unix epoch.
     #[must_use]
     pub fn expires_at_ms(&self) -> u64 {
-        self.current.borrow().parts.chain.first().map_or(0, |leaf| own_certificate::expires_at_ms(leaf))
+        self.configs.borrow().material.chain.first().map_or(0, |leaf| own_certificate::expires_at_ms(leaf))
     }
 
     /// Returns the number of whole days until the node's certificate expires.
     #[must_use]
     pub fn days_left(&self) -> u64 {
-        let now_ms = self.current.borrow().parts.clock.wall_ms();
+        let now_ms = self.configs.borrow().material.clock.wall_ms();
         self.expires_at_ms().saturating_sub(now_ms) / DAY_MS
     }
 
     /// Returns the problems that would make peers reject the node's certificate, each with a suggested fix.
     /// `host` is the name or IP address at which peers reach this node.
     #[must_use]
-    pub fn problems(&self, host: &str) -> Vec<String> {
-        let parts = self.current.borrow().parts.clone();
-        own_certificate::problems(&parts, host, parts.now())
+    pub fn certificate_problems(&self, host: &str) -> Vec<String> {
+        let parts = self.configs.borrow().material.clone();
+        own_certificate::find_problems(&parts, host, parts.now())
     }
 }
 
 /// The parsed contents of the TLS files, and the clock for validating certificates.
-pub(super) struct Parts {
-    pub(super) trust: Arc<Trust>,
+pub(super) struct TlsMaterial {
+    pub(super) trust: Arc<TrustStore>,
     pub(super) chain: Vec<CertificateDer<'static>>,
-    own: Arc<SingleCertAndKey>,
+    certified_key: Arc<SingleCertAndKey>,
     clock: Arc<dyn Clock>,
 }
 
-impl Parts {
-    fn server(&self) -> Result<ServerConfig, TlsError> {
-        let standard = WebPkiClientVerifier::builder_with_provider(self.trust.roots.clone(), provider());
+impl TlsMaterial {
+    fn build_server_config(&self) -> Result<ServerConfig, TlsError> {
+        let standard =
+            WebPkiClientVerifier::builder_with_provider(self.trust.roots.clone(), crypto_provider());
         let verifier =
-            ClientVerifier { standard: standard.build().map_err(unusable)?, trust: self.trust.clone() };
-        let mut config = ServerConfig::builder_with_details(provider(), self.time())
+            CrlClientVerifier { inner: standard.build().map_err(unusable_error)?, trust: self.trust.clone() };
+        let mut config = ServerConfig::builder_with_details(crypto_provider(), self.time_provider())
             .with_protocol_versions(&[&rustls::version::TLS13])
-            .map_err(unusable)?
+            .map_err(unusable_error)?
             .with_client_cert_verifier(Arc::new(verifier))
-            .with_cert_resolver(self.own.clone());
+            .with_cert_resolver(self.certified_key.clone());
         config.alpn_protocols = vec![b"h2".to_vec()];
         Ok(config)
     }
 
     /// Builds the server configuration without client authentication. It also allows TLS 1.2, because many
     /// clients that log in with a password do not support TLS 1.3 yet.
-    fn open_server(&self) -> Result<ServerConfig, TlsError> {
-        let builder = ServerConfig::builder_with_details(provider(), self.time());
-        let builder = builder.with_safe_default_protocol_versions().map_err(unusable)?;
-        Ok(builder.with_no_client_auth().with_cert_resolver(self.own.clone()))
+    fn build_server_config_without_client_auth(&self) -> Result<ServerConfig, TlsError> {
+        let builder = ServerConfig::builder_with_details(crypto_provider(), self.time_provider());
+        let builder = builder.with_safe_default_protocol_versions().map_err(unusable_error)?;
+        Ok(builder.with_no_client_auth().with_cert_resolver(self.certified_key.clone()))
     }
 
     /// Builds the client configuration. It does not check CRLs: the dialer does that with
     /// [`NodeTls::watch_peer_trust`] before it sends any data.
-    fn client(&self) -> Result<ClientConfig, TlsError> {
-        let mut config = ClientConfig::builder_with_details(provider(), self.time())
+    fn build_client_config(&self) -> Result<ClientConfig, TlsError> {
+        let mut config = ClientConfig::builder_with_details(crypto_provider(), self.time_provider())
             .with_protocol_versions(&[&rustls::version::TLS13])
-            .map_err(unusable)?
+            .map_err(unusable_error)?
             .with_root_certificates(self.trust.roots.clone())
-            .with_client_cert_resolver(self.own.clone());
+            .with_client_cert_resolver(self.certified_key.clone());
         config.alpn_protocols = vec![b"h2".to_vec()];
         Ok(config)
     }
@@ -258,27 +260,27 @@ impl Parts {
         UnixTime::since_unix_epoch(Duration::from_millis(self.clock.wall_ms()))
     }
 
-    fn time(&self) -> Arc<dyn TimeProvider> {
-        Arc::new(SeamTime(self.clock.clone()))
+    fn time_provider(&self) -> Arc<dyn TimeProvider> {
+        Arc::new(ClockTimeProvider(self.clock.clone()))
     }
 }
 
 /// Makes rustls validate certificates against the node's `Clock`, which the simulator controls.
-struct SeamTime(Arc<dyn Clock>);
+struct ClockTimeProvider(Arc<dyn Clock>);
 
-impl std::fmt::Debug for SeamTime {
+impl std::fmt::Debug for ClockTimeProvider {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("SeamTime")
+        f.write_str("ClockTimeProvider")
     }
 }
 
-impl TimeProvider for SeamTime {
+impl TimeProvider for ClockTimeProvider {
     fn current_time(&self) -> Option<UnixTime> {
         Some(UnixTime::since_unix_epoch(Duration::from_millis(self.0.wall_ms())))
     }
 }
 
-pub(super) fn provider() -> Arc<CryptoProvider> {
+pub(super) fn crypto_provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }
 
@@ -286,38 +288,44 @@ fn check_own_identity(
     path: &Path,
     chain: &[CertificateDer<'_>],
     cluster_id: &str,
-    own: &PeerIdentity,
+    own_identity: &PeerIdentity,
 ) -> Result<(), TlsError> {
     let path = path.display().to_string();
     let leaf = chain.first().map_or(&[][..], |leaf| leaf.as_ref());
     let actual = PeerIdentity::from_certificate(leaf, cluster_id)
         .map_err(|reason| TlsError::Identity { path: path.clone(), reason })?;
-    if actual == *own { Ok(()) } else { Err(TlsError::OtherNode { path, actual, expected: own.clone() }) }
+    if actual == *own_identity {
+        Ok(())
+    } else {
+        Err(TlsError::OtherNode { path, actual, expected: own_identity.clone() })
+    }
 }
 
-fn load_trust(files: &TlsFiles, own_chain: &[CertificateDer<'static>]) -> Result<Trust, TlsError> {
-    const AUTHORITY: &str = "the CA certificate";
-    const LISTS: &str = "the certificate revocation list";
+fn load_trust(files: &TlsFiles, own_chain: &[CertificateDer<'static>]) -> Result<TrustStore, TlsError> {
+    const CA_FILE_DESCRIPTION: &str = "the CA certificate";
+    const CRL_FILE_DESCRIPTION: &str = "the certificate revocation list";
 
-    let mut authorities = read_pem(AUTHORITY, &files.ca_file, pem::certificates)?;
+    let mut ca_certificates = read_pem(CA_FILE_DESCRIPTION, &files.ca_file, pem::certificates)?;
     let mut roots = RootCertStore::empty();
-    for authority in &authorities {
-        roots.add(authority.clone()).map_err(|error| file_error(AUTHORITY, &files.ca_file, &error))?;
+    for ca_certificate in &ca_certificates {
+        roots
+            .add(ca_certificate.clone())
+            .map_err(|error| file_error(CA_FILE_DESCRIPTION, &files.ca_file, &error))?;
     }
-    let Some(crl_file) = &files.crl_file else { return Trust::new(roots, &[]).map_err(unusable) };
-    let lists = read_pem(LISTS, crl_file, pem::revocation_lists)?;
+    let Some(crl_file) = &files.crl_file else { return TrustStore::new(roots, &[]).map_err(unusable_error) };
+    let crls = read_pem(CRL_FILE_DESCRIPTION, crl_file, pem::revocation_lists)?;
     // An intermediate CA in the node's own chain may also have signed a CRL.
-    authorities.extend_from_slice(own_chain);
+    ca_certificates.extend_from_slice(own_chain);
     // This is only a warning, because the CRL may come from a retired CA, or from an intermediate CA that
     // only peers present.
-    for (number, _) in (1..).zip(&lists).filter(|(_, list)| !is_signed_by_any(list, &authorities)) {
+    for (number, _) in (1..).zip(&crls).filter(|(_, list)| !is_signed_by_any(list, &ca_certificates)) {
         crate::warn!(
             file = %crl_file.display(), number,
             "this CRL was not signed by a CA in tls.ca_file or tls.cert_file, so it does not revoke any of \
              their certificates"
         );
     }
-    Trust::new(roots, &lists).map_err(|error| file_error(LISTS, crl_file, &error))
+    TrustStore::new(roots, &crls).map_err(|error| file_error(CRL_FILE_DESCRIPTION, crl_file, &error))
 }
 
 fn read_pem<T>(
@@ -333,6 +341,24 @@ fn file_error(what: &'static str, path: &Path, detail: &dyn std::fmt::Display) -
     TlsError::File { what, path: text::display_path(path), detail: detail.to_string() }
 }
 
-fn unusable(error: impl std::fmt::Display) -> TlsError {
+fn unusable_error(error: impl std::fmt::Display) -> TlsError {
     TlsError::Unusable(error.to_string())
+}
+
+#[deprecated(note = "renamed to `CERTIFICATE_EXPIRY_WARNING_DAYS`")]
+#[doc(hidden)]
+pub const WARNING_DAYS: u64 = CERTIFICATE_EXPIRY_WARNING_DAYS;
+
+impl NodeTls {
+    #[deprecated(note = "renamed to `server_without_client_auth`")]
+    #[doc(hidden)]
+    pub fn server_for_anyone(&self) -> Arc<ServerConfig> {
+        self.server_without_client_auth()
+    }
+
+    #[deprecated(note = "renamed to `certificate_problems`")]
+    #[doc(hidden)]
+    pub fn problems(&self, host: &str) -> Vec<String> {
+        self.certificate_problems(host)
+    }
 }

@@ -16,16 +16,16 @@ use webpki::{
 };
 use x509_parser::prelude::{CertificateRevocationList, FromDer, X509Certificate};
 
-use super::tls::provider;
+use super::tls::crypto_provider;
 
 /// The cluster's trusted CAs and their CRLs.
 #[derive(Debug)]
-pub(super) struct Trust {
+pub(super) struct TrustStore {
     pub(super) roots: Arc<RootCertStore>,
-    lists: Vec<CertRevocationList<'static>>,
+    crls: Vec<CertRevocationList<'static>>,
 }
 
-impl Trust {
+impl TrustStore {
     /// Parses the CRLs and creates the trust store. The error identifies an unsupported CRL by its position.
     pub(super) fn new(
         roots: RootCertStore,
@@ -38,21 +38,21 @@ impl Trust {
                 )
             })
         };
-        Ok(Self { roots: Arc::new(roots), lists: (1..).zip(lists).map(parse).collect::<Result<_, _>>()? })
+        Ok(Self { roots: Arc::new(roots), crls: (1..).zip(lists).map(parse).collect::<Result<_, _>>()? })
     }
 
     /// Returns whether `chain` leads to a trusted CA and is not revoked. Does not check the extended key
     /// usage.
-    pub(super) fn allows(&self, chain: &[CertificateDer<'_>], time: UnixTime) -> bool {
+    pub(super) fn is_trusted(&self, chain: &[CertificateDer<'_>], time: UnixTime) -> bool {
         chain.split_first().is_some_and(|(leaf, intermediates)| {
-            self.verify(leaf, intermediates, time, None).is_ok()
-                && !self.has_revoked(leaf, intermediates, time)
+            self.verify_chain(leaf, intermediates, time, None).is_ok()
+                && !self.is_revoked(leaf, intermediates, time)
         })
     }
 
     /// Returns whether any CRL revokes a certificate in the chain. A CRL applies only to certificates issued
     /// by the key that signed the CRL. An expired CRL still applies.
-    fn has_revoked(
+    fn is_revoked(
         &self,
         leaf: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
@@ -60,36 +60,36 @@ impl Trust {
     ) -> bool {
         let chain: Vec<_> = intermediates.iter().chain([leaf]).flat_map(EndEntityCert::try_from).collect();
         // Signature checks are expensive, so skip the CRLs that list none of the chain's serial numbers.
-        let names_any = |list: &&CertRevocationList<'_>| {
+        let lists_any_serial = |list: &&CertRevocationList<'_>| {
             chain.iter().any(|certificate| !matches!(list.find_serial(certificate.serial()), Ok(None)))
         };
         // Verify against one CRL at a time, because webpki uses only the first CRL that matches the issuer.
-        self.lists.iter().filter(names_any).any(|list| {
+        self.crls.iter().filter(lists_any_serial).any(|list| {
             let lists = [list];
             let options = RevocationOptionsBuilder::new(&lists).ok();
             // One CRL cannot cover every issuer in the chain, so allow certificates with an unknown status.
             let options =
                 options.map(|options| options.with_status_policy(UnknownStatusPolicy::Allow).build());
-            let verified = self.verify(leaf, intermediates, time, options);
+            let verified = self.verify_chain(leaf, intermediates, time, options);
             matches!(verified, Err(webpki::Error::CertRevoked | webpki::Error::IssuerNotCrlSigner))
         })
     }
 
-    fn verify(
+    fn verify_chain(
         &self,
         leaf: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
         time: UnixTime,
         revocation: Option<RevocationOptions<'_>>,
     ) -> Result<(), webpki::Error> {
-        let algorithms = provider().signature_verification_algorithms.all;
+        let algorithms = crypto_provider().signature_verification_algorithms.all;
         let leaf = EndEntityCert::try_from(leaf)?;
         leaf.verify_for_usage(
             algorithms,
             &self.roots.roots,
             intermediates,
             time,
-            AnyPurpose,
+            AnyKeyUsage,
             revocation,
             None,
         )
@@ -99,18 +99,19 @@ impl Trust {
 
 /// Returns whether any of `ca_certificates` signed `crl`.
 pub(super) fn is_signed_by_any(
-    list: &CertificateRevocationListDer<'_>,
-    authorities: &[CertificateDer<'_>],
+    crl: &CertificateRevocationListDer<'_>,
+    ca_certificates: &[CertificateDer<'_>],
 ) -> bool {
-    let Ok((_, list)) = CertificateRevocationList::from_der(list) else { return false };
-    let mut authorities = authorities.iter().flat_map(|authority| X509Certificate::from_der(authority));
-    authorities.any(|(_, authority)| list.verify_signature(authority.public_key()).is_ok())
+    let Ok((_, crl)) = CertificateRevocationList::from_der(crl) else { return false };
+    let mut ca_certificates =
+        ca_certificates.iter().flat_map(|ca_certificate| X509Certificate::from_der(ca_certificate));
+    ca_certificates.any(|(_, ca_certificate)| crl.verify_signature(ca_certificate.public_key()).is_ok())
 }
 
 /// Accepts any extended key usage, because the TLS handshake already checks it.
-struct AnyPurpose;
+struct AnyKeyUsage;
 
-impl ExtendedKeyUsageValidator for AnyPurpose {
+impl ExtendedKeyUsageValidator for AnyKeyUsage {
     fn validate(&self, _: KeyPurposeIdIter<'_, '_>) -> Result<(), webpki::Error> {
         Ok(())
     }
@@ -119,27 +120,27 @@ impl ExtendedKeyUsageValidator for AnyPurpose {
 /// Wraps the standard client certificate verifier with CRL checks, so that a revoked client receives the
 /// `certificate_revoked` TLS alert.
 #[derive(Debug)]
-pub(super) struct ClientVerifier {
-    pub(super) standard: Arc<dyn ClientCertVerifier>,
-    pub(super) trust: Arc<Trust>,
+pub(super) struct CrlClientVerifier {
+    pub(super) inner: Arc<dyn ClientCertVerifier>,
+    pub(super) trust: Arc<TrustStore>,
 }
 
-impl ClientCertVerifier for ClientVerifier {
+impl ClientCertVerifier for CrlClientVerifier {
     fn verify_client_cert(
         &self,
         leaf: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, rustls::Error> {
-        let verified = self.standard.verify_client_cert(leaf, intermediates, now)?;
-        if self.trust.has_revoked(leaf, intermediates, now) {
+        let verified = self.inner.verify_client_cert(leaf, intermediates, now)?;
+        if self.trust.is_revoked(leaf, intermediates, now) {
             return Err(CertificateError::Revoked.into());
         }
         Ok(verified)
     }
 
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        self.standard.root_hint_subjects()
+        self.inner.root_hint_subjects()
     }
 
     fn verify_tls12_signature(
@@ -148,7 +149,7 @@ impl ClientCertVerifier for ClientVerifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        self.standard.verify_tls12_signature(message, certificate, signature)
+        self.inner.verify_tls12_signature(message, certificate, signature)
     }
 
     fn verify_tls13_signature(
@@ -157,10 +158,10 @@ impl ClientCertVerifier for ClientVerifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        self.standard.verify_tls13_signature(message, certificate, signature)
+        self.inner.verify_tls13_signature(message, certificate, signature)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.standard.supported_verify_schemes()
+        self.inner.supported_verify_schemes()
     }
 }

@@ -19,19 +19,19 @@ pub use reason::Reason;
 pub const DOMAIN: &str = "sojourn";
 
 /// The error metadata key that lists the regions that were unreachable during a session lookup.
-pub const UNASKED_REGIONS: &str = "unasked_regions";
+pub const UNREACHABLE_REGIONS_KEY: &str = "unasked_regions";
 
 /// The error metadata key for the time until which the ID of an expired or revoked session cannot be reused.
-pub const ID_TAKEN_UNTIL_MS: &str = "id_taken_until_ms";
+pub const ID_TAKEN_UNTIL_MS_KEY: &str = "id_taken_until_ms";
 
 /// The error metadata key for the reason that a session was revoked.
-pub const REVOKE_REASON: &str = "revoke_reason";
+pub const REVOKE_REASON_KEY: &str = "revoke_reason";
 
 /// The value of [`REVOKE_REASON_KEY`] for a session that was revoked by a namespace logout.
-pub const WITH_NAMESPACE: &str = "namespace";
+pub const REVOKE_REASON_NAMESPACE: &str = "namespace";
 
 /// The error message for a request that uses a session ID that a rotation has replaced.
-pub(crate) const ROTATED: &str = "the session ID was replaced by a rotation";
+pub(crate) const SESSION_ROTATED_MESSAGE: &str = "the session ID was replaced by a rotation";
 
 /// The error of a failed request: a reason, a message, metadata and a retry delay. It contains no session
 /// values or secrets, and no session ID unless `with_new_id` adds one.
@@ -68,7 +68,7 @@ impl Failure {
 
     /// Creates an `INVALID_FIELD` failure that names the request field and describes its allowed values.
     #[must_use]
-    pub fn field(field: &str, allowed: &str) -> Self {
+    pub fn invalid_field(field: &str, allowed: &str) -> Self {
         let message = format!("{field} must be {allowed}");
         Self::new(Reason::InvalidField, message).with("field", field).with("allowed", allowed)
     }
@@ -99,7 +99,7 @@ impl Failure {
     /// Creates the failure for a session ID that a rotation replaced at the time `at_ms`.
     #[must_use]
     pub fn rotated(at_ms: u64) -> Self {
-        Self::new(Reason::SessionRotated, ROTATED).with("rotated_at_ms", at_ms)
+        Self::new(Reason::SessionRotated, SESSION_ROTATED_MESSAGE).with("rotated_at_ms", at_ms)
     }
 
     /// Creates the failure for a session of which this replica has only a part.
@@ -117,14 +117,14 @@ impl Failure {
 
     /// Returns the metadata value for the key `name`, if present.
     #[must_use]
-    pub fn fact(&self, name: &str) -> Option<&str> {
+    pub fn metadata_value(&self, name: &str) -> Option<&str> {
         self.metadata.get(name).map(String::as_str)
     }
 
     /// Converts the failure to a gRPC status with error details.
     #[must_use]
     pub fn into_status(self) -> Status {
-        status(self.into_error())
+        to_grpc_status(self.into_error())
     }
 
     /// Converts the failure to the error message that streams and batch responses use.
@@ -155,13 +155,33 @@ impl From<pb::Error> for Failure {
 
 /// Converts a stream or batch error to the equivalent gRPC status.
 #[must_use]
-pub fn status(error: pb::Error) -> Status {
+pub fn to_grpc_status(error: pb::Error) -> Status {
     let metadata: HashMap<String, String> = error.metadata.into_iter().collect();
     let mut details = ErrorDetails::with_error_info(error.reason, DOMAIN, metadata);
     if error.retry_after_ms > 0 {
         details.set_retry_info(Some(Duration::from_millis(error.retry_after_ms.into())));
     }
     Status::with_error_details(Code::from_i32(error.code), error.message, details)
+}
+
+#[deprecated(note = "renamed to `to_grpc_status`")]
+#[doc(hidden)]
+pub fn status(error: pb::Error) -> Status {
+    to_grpc_status(error)
+}
+
+impl Failure {
+    #[deprecated(note = "renamed to `invalid_field`")]
+    #[doc(hidden)]
+    pub fn field(field: &str, allowed: &str) -> Self {
+        Self::invalid_field(field, allowed)
+    }
+
+    #[deprecated(note = "renamed to `metadata_value`")]
+    #[doc(hidden)]
+    pub fn fact(&self, name: &str) -> Option<&str> {
+        self.metadata_value(name)
+    }
 }
 
 #[cfg(test)]

@@ -3,14 +3,14 @@
 use sojourn_model::session::DecodeError;
 use sojourn_model::step::StepError;
 
-use super::{Failure, ROTATED, Reason};
+use super::{Failure, Reason, SESSION_ROTATED_MESSAGE};
 
 impl From<StepError> for Failure {
     fn from(refused: StepError) -> Self {
         match refused {
             StepError::NotFound | StepError::Expired => Self::not_found(),
             StepError::Revoked => Self::new(Reason::SessionRevoked, "the session was revoked"),
-            StepError::Rotated => Self::new(Reason::SessionRotated, ROTATED),
+            StepError::Rotated => Self::new(Reason::SessionRotated, SESSION_ROTATED_MESSAGE),
             StepError::AlreadyRotated => {
                 let message = "another request has already rotated the session ID; use the new ID";
                 Self::new(Reason::SessionAlreadyRotated, message)

@@ -3,7 +3,7 @@
 use tonic::Code;
 
 /// The default delay before a client retries a transient error, in milliseconds.
-const RETRY_AFTER_MS: u32 = 50;
+const DEFAULT_RETRY_AFTER_MS: u32 = 50;
 
 macro_rules! reasons {
     ($($(#[$doc:meta])* $name:ident = $text:literal, $code:ident, $retry:expr;)*) => {
@@ -54,7 +54,7 @@ reasons! {
     /// The change feed cursor is corrupt, or was not created by this version of Sojourn.
     MalformedCursor = "MALFORMED_CURSOR", InvalidArgument, 0;
     /// This node does not store a partition that the change feed is watching. Metadata: `partition`.
-    PartitionMoved = "PARTITION_MOVED", Unavailable, RETRY_AFTER_MS;
+    PartitionMoved = "PARTITION_MOVED", Unavailable, DEFAULT_RETRY_AFTER_MS;
     /// The imported records were exported by a cluster with a different cluster key.
     ForeignClusterKey = "FOREIGN_CLUSTER_KEY", FailedPrecondition, 0;
     /// The node is not configured to accept session IDs that the application supplies.
@@ -92,7 +92,7 @@ reasons! {
     /// not arrive before the deadline, or the session is unknown here and another replica may have it.
     ///
     /// Metadata: `unasked_regions`, the names of any unreachable regions.
-    NotYet = "NOT_YET", Unavailable, RETRY_AFTER_MS;
+    NotYet = "NOT_YET", Unavailable, DEFAULT_RETRY_AFTER_MS;
     /// The write was applied on this node, but too few replicas confirmed it in time.
     ///
     /// Metadata: `applied` (true), `reached`, `missing` (regions with counts), `applied_regions`,
@@ -100,25 +100,25 @@ reasons! {
     /// `session_id`.
     ConsistencyNotReached = "CONSISTENCY_NOT_REACHED", DeadlineExceeded, 0;
     /// Too few replicas responded to a read in time. Nothing was changed. Metadata: `reached`, `missing`.
-    ReadConsistencyNotReached = "READ_CONSISTENCY_NOT_REACHED", Unavailable, RETRY_AFTER_MS;
+    ReadConsistencyNotReached = "READ_CONSISTENCY_NOT_REACHED", Unavailable, DEFAULT_RETRY_AFTER_MS;
     /// This node's revocation lag is higher than the read allows.
     ///
     /// Metadata: `staleness_ms` (a number or `unknown`), `staleness_ms_max`, `regions` (the lag for each
     /// region).
-    RevocationsTooStale = "REVOCATIONS_TOO_STALE", Unavailable, RETRY_AFTER_MS;
+    RevocationsTooStale = "REVOCATIONS_TOO_STALE", Unavailable, DEFAULT_RETRY_AFTER_MS;
     /// The request's deadline expired. A write may still have been applied.
     TimedOut = "TIMED_OUT", DeadlineExceeded, 0;
     /// No replica of the session's partition is reachable. Nothing was changed, unless the `applied` metadata
     /// is `unknown`.
-    NoReplica = "NO_REPLICA", Unavailable, RETRY_AFTER_MS;
+    NoReplica = "NO_REPLICA", Unavailable, DEFAULT_RETRY_AFTER_MS;
     /// This replica has only a part of the session and is fetching the rest.
-    SessionIncomplete = "SESSION_INCOMPLETE", Unavailable, RETRY_AFTER_MS;
+    SessionIncomplete = "SESSION_INCOMPLETE", Unavailable, DEFAULT_RETRY_AFTER_MS;
     /// The node has not joined the cluster, is shutting down, or has too much clock skew.
     ///
     /// Metadata for clock skew: `clock_offset_ms`, `clock_offset_max_ms`.
     NotReady = "NOT_READY", Unavailable, 500;
     /// The node has too many requests in flight.
-    Overloaded = "OVERLOADED", ResourceExhausted, RETRY_AFTER_MS;
+    Overloaded = "OVERLOADED", ResourceExhausted, DEFAULT_RETRY_AFTER_MS;
     /// The node's disk failed. A write may have been applied.
     StoreFailed = "STORE_FAILED", Internal, 0;
     /// An internal error occurred in Sojourn.
@@ -130,7 +130,7 @@ reasons! {
     /// The client has no grant that permits this request. Metadata: `client`, `role`, `namespace`.
     NotGranted = "NOT_GRANTED", PermissionDenied, 0;
     /// The client exceeded its rate limit on this node. Metadata: `limit` (requests per second).
-    TooManyCalls = "TOO_MANY_CALLS", ResourceExhausted, RETRY_AFTER_MS;
+    TooManyCalls = "TOO_MANY_CALLS", ResourceExhausted, DEFAULT_RETRY_AFTER_MS;
     /// The namespace has reached its quota on this node. Metadata: `limit`, `actual`.
     ///
     /// The code is not `RESOURCE_EXHAUSTED`, because clients would then avoid this node for all other

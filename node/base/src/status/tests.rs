@@ -3,7 +3,7 @@ use std::collections::BTreeSet;
 use super::*;
 
 #[test]
-fn every_reason_is_told_in_both_forms() {
+fn every_reason_converts_to_grpc_status_and_stream_error() {
     for reason in Reason::ALL {
         let failure = Failure::new(*reason, "what went wrong").with("field", "namespace");
         let error = failure.clone().into_error();
@@ -29,20 +29,20 @@ fn reasons_have_distinct_names() {
 }
 
 #[test]
-fn only_what_may_pass_by_itself_is_worth_a_retry() {
+fn only_transient_reasons_have_retry_delay() {
     for reason in Reason::ALL {
-        let passing = matches!(reason.code(), Code::Unavailable | Code::ResourceExhausted);
-        assert_eq!(reason.retry_after_ms() > 0, passing, "{}", reason.as_str());
+        let is_transient = matches!(reason.code(), Code::Unavailable | Code::ResourceExhausted);
+        assert_eq!(reason.retry_after_ms() > 0, is_transient, "{}", reason.as_str());
     }
 }
 
 /// The error table in `docs/reference/grpc.md` must list every reason with its status code.
 #[test]
-fn the_table_for_users_is_complete() {
+fn grpc_reference_lists_every_reason() {
     let table = include_str!("../../../../docs/reference/grpc.md");
     for reason in Reason::ALL {
         let code = format!("{:?}", reason.code());
-        let screaming = code.chars().fold(String::new(), |mut name, letter| {
+        let upper_snake_case = code.chars().fold(String::new(), |mut name, letter| {
             if letter.is_uppercase() && !name.is_empty() {
                 name.push('_');
             }
@@ -50,6 +50,10 @@ fn the_table_for_users_is_complete() {
             name
         });
         let row = table.lines().find(|line| line.starts_with(&format!("| `{}` |", reason.as_str())));
-        assert!(row.is_some_and(|row| row.contains(&format!("| `{screaming}` |"))), "{}", reason.as_str());
+        assert!(
+            row.is_some_and(|row| row.contains(&format!("| `{upper_snake_case}` |"))),
+            "{}",
+            reason.as_str()
+        );
     }
 }

@@ -51,6 +51,7 @@ impl Default for TelemetryConfig {
 }
 
 impl TelemetryConfig {
+    /// Checks the telemetry settings, and names the first invalid one.
     pub fn validate(&self) -> Result<(), ConfigError> {
         ConfigError::check_range("telemetry.trace_ratio", self.trace_ratio, 0.0, 1.0)
     }

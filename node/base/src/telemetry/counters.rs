@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 
-use super::Durations;
+use super::LatencyHistograms;
 use super::redis::{DiscardRule, RedisCounters};
 
 /// The node's request counters since startup. Each item in a batch counts as one request.
@@ -15,25 +15,25 @@ pub struct Counters {
     writes: AtomicU64,
     replays: AtomicU64,
     redis: RedisCounters,
-    exported: AtomicU64,
-    imported: AtomicU64,
-    durations: Durations,
+    exported_records: AtomicU64,
+    imported_records: AtomicU64,
+    latencies: LatencyHistograms,
     /// The number of failed requests for each error reason. The map stays small, because there are few
     /// reasons.
-    errors: Mutex<BTreeMap<String, u64>>,
+    errors_by_reason: Mutex<BTreeMap<String, u64>>,
 }
 
 impl Counters {
     /// Returns the request latency histograms.
     #[must_use]
-    pub fn durations(&self) -> &Durations {
-        &self.durations
+    pub fn durations(&self) -> &LatencyHistograms {
+        &self.latencies
     }
 
     /// Counts a request that was rejected or failed with `reason`.
     pub fn add_error(&self, reason: &str) {
         // Look up by `&str` instead of using `entry`, so that only the first error for each reason allocates.
-        let mut errors = self.errors.lock();
+        let mut errors = self.errors_by_reason.lock();
         match errors.get_mut(reason) {
             Some(count) => *count += 1,
             None => {
@@ -45,7 +45,7 @@ impl Counters {
     /// Returns the number of rejected or failed requests for each error reason.
     #[must_use]
     pub fn errors(&self) -> BTreeMap<String, u64> {
-        self.errors.lock().clone()
+        self.errors_by_reason.lock().clone()
     }
 
     /// Adds `count` to the number of reads served.
@@ -58,6 +58,7 @@ impl Counters {
         self.add_writes(1);
     }
 
+    /// Adds `count` writes to the write counter.
     pub fn add_writes(&self, count: u64) {
         self.writes.fetch_add(count, Ordering::Relaxed);
     }
@@ -81,30 +82,30 @@ impl Counters {
 
     /// Returns the total number of stale Redis writes that were discarded because their session had ended.
     #[must_use]
-    pub fn late_writes(&self) -> u64 {
+    pub fn discarded_stale_writes(&self) -> u64 {
         DiscardRule::ALL.into_iter().map(|rule| self.redis.discarded(rule)).sum()
     }
 
     /// Adds `count` to the number of exported records.
     pub fn add_exported(&self, count: u64) {
-        self.exported.fetch_add(count, Ordering::Relaxed);
+        self.exported_records.fetch_add(count, Ordering::Relaxed);
     }
 
     /// Adds `count` to the number of records that imports have created or changed.
     pub fn add_imported(&self, count: u64) {
-        self.imported.fetch_add(count, Ordering::Relaxed);
+        self.imported_records.fetch_add(count, Ordering::Relaxed);
     }
 
     /// Returns the number of records exported since startup.
     #[must_use]
     pub fn exported(&self) -> u64 {
-        self.exported.load(Ordering::Relaxed)
+        self.exported_records.load(Ordering::Relaxed)
     }
 
     /// Returns the number of records that imports have created or changed since startup.
     #[must_use]
     pub fn imported(&self) -> u64 {
-        self.imported.load(Ordering::Relaxed)
+        self.imported_records.load(Ordering::Relaxed)
     }
 
     /// Returns the number of reads served since startup.
@@ -117,5 +118,13 @@ impl Counters {
     #[must_use]
     pub fn writes(&self) -> u64 {
         self.writes.load(Ordering::Relaxed)
+    }
+}
+
+impl Counters {
+    #[deprecated(note = "renamed to `discarded_stale_writes`")]
+    #[doc(hidden)]
+    pub fn late_writes(&self) -> u64 {
+        self.discarded_stale_writes()
     }
 }

@@ -36,40 +36,40 @@ pub struct LogEvent {
 pub struct LogEvents {
     clock: Arc<dyn Clock>,
     /// The last sequence number that was assigned, and the buffered events from oldest to newest.
-    kept: Mutex<(u64, VecDeque<LogEvent>)>,
+    buffer: Mutex<(u64, VecDeque<LogEvent>)>,
 }
 
 impl LogEvents {
     pub(super) fn new(clock: Arc<dyn Clock>) -> Self {
-        Self { clock, kept: Mutex::default() }
+        Self { clock, buffer: Mutex::default() }
     }
 
     /// Returns the buffered events whose sequence number is greater than `number`, oldest first.
     #[must_use]
     pub fn after(&self, number: u64) -> Vec<LogEvent> {
-        self.kept.lock().1.iter().filter(|event| event.number > number).cloned().collect()
+        self.buffer.lock().1.iter().filter(|event| event.number > number).cloned().collect()
     }
 
     fn add(&self, level: &'static str, text: String) {
         let at_ms = self.clock.wall_ms();
-        let mut kept = self.kept.lock();
-        let (last, events) = &mut *kept;
-        *last += 1;
+        let mut guard = self.buffer.lock();
+        let (last_number, events) = &mut *guard;
+        *last_number += 1;
         if events.len() == EVENTS_MAX {
             events.pop_front();
         }
-        events.push_back(LogEvent { number: *last, at_ms, level, text });
+        events.push_back(LogEvent { number: *last_number, at_ms, level, text });
     }
 }
 
 /// Formats the message and fields of a log event as text.
 #[derive(Default)]
-struct Line {
+struct EventFormatter {
     message: String,
     fields: String,
 }
 
-impl Visit for Line {
+impl Visit for EventFormatter {
     fn record_debug(&mut self, field: &Field, value: &dyn Debug) {
         // Writing to a string cannot fail.
         let _ = match field.name() {
@@ -84,11 +84,11 @@ impl Visit for Line {
 }
 
 /// A `tracing` layer that copies log events into the in-memory buffer.
-pub(super) struct Recorder(pub(super) Arc<LogEvents>);
+pub(super) struct RecordingLayer(pub(super) Arc<LogEvents>);
 
-impl<S: Subscriber> Layer<S> for Recorder {
+impl<S: Subscriber> Layer<S> for RecordingLayer {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
-        let mut line = Line::default();
+        let mut line = EventFormatter::default();
         event.record(&mut line);
         let text = (line.message + &line.fields).chars().take(TEXT_CHARACTERS_MAX).collect();
         self.0.add(event.metadata().level().as_str(), text);

@@ -12,17 +12,17 @@ use tracing_subscriber::reload::{self, Handle};
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{EnvFilter, Layer, Registry, fmt};
 
-use super::events::{LogEvents, Recorder};
+use super::events::{LogEvents, RecordingLayer};
 use super::{LogFormat, TelemetryConfig, traces};
 use crate::env::Clock;
 
 /// A handle to the process's logging and tracing: the log filter, the recent events and the trace exporter.
 pub struct Logs {
-    filter: Handle<EnvFilter, Registry>,
-    configured: String,
-    in_force: Mutex<String>,
+    filter_handle: Handle<EnvFilter, Registry>,
+    configured_filter: String,
+    active_filter: Mutex<String>,
     events: Arc<LogEvents>,
-    spans: Option<SdkTracerProvider>,
+    tracer_provider: Option<SdkTracerProvider>,
 }
 
 impl Logs {
@@ -34,7 +34,7 @@ impl Logs {
     /// # Errors
     /// Returns a message that names the invalid setting.
     pub fn start(config: &TelemetryConfig, node: &str, clock: Arc<dyn Clock>) -> Result<Arc<Self>, String> {
-        let parsed = parse(&config.log_filter);
+        let parsed = parse_filter(&config.log_filter);
         let parsed =
             parsed.map_err(|error| format!("telemetry.log_filter is {:?}: {error}", config.log_filter))?;
         let (filter, handle) = reload::Layer::new(parsed);
@@ -46,29 +46,29 @@ impl Logs {
             LogFormat::Json => lines.json().boxed(),
         };
         let events = Arc::new(LogEvents::new(clock));
-        let of_note = Targets::new()
+        let recorded_targets = Targets::new()
             .with_default(LevelFilter::INFO)
             .with_target("openraft", LevelFilter::OFF)
-            .with_target(traces::TARGET, LevelFilter::OFF);
+            .with_target(traces::SPAN_TARGET, LevelFilter::OFF);
         let is_traced = !config.trace_endpoint.is_empty();
-        let spans = is_traced.then(|| traces::exporter(config, node)).transpose()?;
-        let tracing = spans.as_ref().map(|spans| {
-            let only = Targets::new().with_target(traces::TARGET, LevelFilter::INFO);
-            let layer = tracing_opentelemetry::layer().with_tracer(traces::tracer(spans));
-            layer.with_location(false).with_threads(false).with_target(false).with_filter(only)
+        let provider = is_traced.then(|| traces::build_tracer_provider(config, node)).transpose()?;
+        let tracing = provider.as_ref().map(|provider| {
+            let span_targets = Targets::new().with_target(traces::SPAN_TARGET, LevelFilter::INFO);
+            let layer = tracing_opentelemetry::layer().with_tracer(traces::tracer(provider));
+            layer.with_location(false).with_threads(false).with_target(false).with_filter(span_targets)
         });
         let _already_logging = tracing_subscriber::registry()
             .with(lines.with_filter(filter))
-            .with(Recorder(events.clone()).with_filter(of_note))
+            .with(RecordingLayer(events.clone()).with_filter(recorded_targets))
             .with(tracing)
             .try_init();
-        let configured = config.log_filter.clone();
+        let configured_filter = config.log_filter.clone();
         Ok(Arc::new(Self {
-            filter: handle,
-            in_force: Mutex::new(configured.clone()),
-            configured,
+            filter_handle: handle,
+            active_filter: Mutex::new(configured_filter.clone()),
+            configured_filter,
             events,
-            spans,
+            tracer_provider: provider,
         }))
     }
 
@@ -78,10 +78,10 @@ impl Logs {
     /// # Errors
     /// Fails if the filter is malformed.
     pub fn set_filter(&self, filter: &str) -> Result<String, String> {
-        let filter = if filter.is_empty() { &self.configured } else { filter };
-        let parsed = parse(filter).map_err(|error| error.to_string())?;
-        self.filter.reload(parsed).map_err(|error| error.to_string())?;
-        *self.in_force.lock() = filter.to_owned();
+        let filter = if filter.is_empty() { &self.configured_filter } else { filter };
+        let parsed = parse_filter(filter).map_err(|error| error.to_string())?;
+        self.filter_handle.reload(parsed).map_err(|error| error.to_string())?;
+        *self.active_filter.lock() = filter.to_owned();
         crate::info!(filter, "changed the log filter");
         Ok(filter.to_owned())
     }
@@ -89,7 +89,7 @@ impl Logs {
     /// Returns the active log filter.
     #[must_use]
     pub fn filter(&self) -> String {
-        self.in_force.lock().clone()
+        self.active_filter.lock().clone()
     }
 
     /// Returns the buffer of recent log events.
@@ -101,15 +101,15 @@ impl Logs {
     /// Flushes pending spans and shuts down the trace exporter. This blocks, so call it outside the tokio
     /// runtime, but while the runtime is still running.
     pub fn finish(&self) {
-        if let Some(Err(error)) = self.spans.as_ref().map(SdkTracerProvider::shutdown) {
+        if let Some(Err(error)) = self.tracer_provider.as_ref().map(SdkTracerProvider::shutdown) {
             crate::warn!(%error, "cannot flush the remaining traces");
         }
     }
 }
 
-fn parse(filter: &str) -> Result<EnvFilter, Box<dyn std::error::Error + Send + Sync>> {
+fn parse_filter(filter: &str) -> Result<EnvFilter, Box<dyn std::error::Error + Send + Sync>> {
     // Hide trace spans from the log. Otherwise every log line of a traced request would repeat them.
-    Ok(EnvFilter::try_new(filter)?.add_directive(format!("{}=off", traces::TARGET).parse()?))
+    Ok(EnvFilter::try_new(filter)?.add_directive(format!("{}=off", traces::SPAN_TARGET).parse()?))
 }
 
 #[cfg(test)]
@@ -118,7 +118,7 @@ mod tests {
     use crate::env::SystemClock;
 
     #[test]
-    fn the_filter_changes_while_it_logs_and_a_malformed_one_changes_nothing() {
+    fn reloads_filter_at_runtime_and_rejects_malformed_filter() {
         let logs = Logs::start(&TelemetryConfig::default(), "eu-1", Arc::new(SystemClock::new())).unwrap();
         let count = || logs.events().after(0).len();
         assert_eq!(logs.set_filter("warn,sojourn_node=debug").unwrap(), "warn,sojourn_node=debug");

@@ -2,29 +2,37 @@
 
 mod config;
 mod counters;
-mod durations;
 mod events;
+mod latency;
 mod logs;
-mod machine;
 mod macros;
 mod readiness;
 mod redis;
+mod resources;
 pub mod traces;
 
 pub use config::{LogFormat, TelemetryConfig};
 pub use counters::Counters;
-pub use durations::{BOUNDS_US, Durations, Method, Observed};
 pub use events::{LogEvent, LogEvents};
+pub use latency::{BOUNDS_US, HistogramSnapshot, LatencyHistograms, Method};
 pub use logs::Logs;
-pub use machine::{cores, record_bytes};
 #[doc(hidden)]
 pub use macros::LogTarget;
 pub use readiness::Readiness;
 pub use redis::CommandTally;
 pub use redis::{CommandCount, ConnectionCounts, DiscardRule, RedisCounters};
+pub use resources::{cores, default_record_cache_bytes};
 pub use traces::{TraceParent, Traces};
 #[doc(hidden)]
 pub use tracing;
 
 pub use crate::env::process_cpu_us;
-pub use machine::record_bytes_within;
+pub use resources::record_cache_bytes_for_budget;
+
+// Former names of the items above.
+#[allow(deprecated, reason = "released paths keep working")]
+#[doc(hidden)]
+pub use {
+    self::latency::{Durations, Observed},
+    self::resources::record_bytes,
+};

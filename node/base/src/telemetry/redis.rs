@@ -65,26 +65,27 @@ struct CommandCounter {
 /// operation, which reduces contention between threads.
 pub struct CommandTally<'a> {
     counters: &'a [CommandCounter],
-    index: usize,
-    calls: u64,
+    command_index: usize,
+    pending_calls: u64,
 }
 
 impl CommandTally<'_> {
+    /// Counts one execution of the command at `index`, and whether it failed.
     #[inline]
     pub fn add(&mut self, index: usize, has_failed: bool) {
-        if index != self.index {
+        if index != self.command_index {
             self.flush();
-            self.index = index;
+            self.command_index = index;
         }
-        self.calls += 1;
+        self.pending_calls += 1;
         if has_failed && let Some(counter) = self.counters.get(index) {
             counter.errors.fetch_add(1, Ordering::Relaxed);
         }
     }
 
     fn flush(&mut self) {
-        let calls = std::mem::take(&mut self.calls);
-        if let Some(counter) = self.counters.get(self.index).filter(|_| calls > 0) {
+        let calls = std::mem::take(&mut self.pending_calls);
+        if let Some(counter) = self.counters.get(self.command_index).filter(|_| calls > 0) {
             counter.calls.fetch_add(calls, Ordering::Relaxed);
         }
     }
@@ -106,6 +107,7 @@ pub struct RedisCounters {
 }
 
 impl RedisCounters {
+    /// Counts one write that `rule` discarded.
     pub fn add_discarded(&self, rule: DiscardRule) {
         self.discarded[rule as usize].fetch_add(1, Ordering::Relaxed);
     }
@@ -126,7 +128,11 @@ impl RedisCounters {
     /// Starts a batch of command counts. All of its counts are visible once the returned tally is dropped.
     #[inline]
     pub fn tally(&self) -> CommandTally<'_> {
-        CommandTally { counters: self.commands.get().map_or(&[], Vec::as_slice), index: 0, calls: 0 }
+        CommandTally {
+            counters: self.commands.get().map_or(&[], Vec::as_slice),
+            command_index: 0,
+            pending_calls: 0,
+        }
     }
 
     /// Returns the counts of all commands that were called at least once.
@@ -139,18 +145,20 @@ impl RedisCounters {
         self.commands.get().into_iter().flatten().map(count).filter(|count| count.calls > 0)
     }
 
-    pub fn connection_opened(&self) {
+    /// Counts a new Redis connection.
+    pub fn record_connection_opened(&self) {
         let mut connections = self.connections.lock();
         connections.open += 1;
         connections.accepted += 1;
     }
 
-    pub fn connection_closed(&self) {
+    /// Counts a closed Redis connection.
+    pub fn record_connection_closed(&self) {
         self.connections.lock().open -= 1;
     }
 
     /// Counts a rejected connection, and returns the total number of rejected connections.
-    pub fn connection_rejected(&self) -> u64 {
+    pub fn record_connection_rejected(&self) -> u64 {
         let mut connections = self.connections.lock();
         connections.rejected += 1;
         connections.rejected
@@ -162,6 +170,7 @@ impl RedisCounters {
         *self.connections.lock()
     }
 
+    /// Replaces the reported key families that have no logout protection.
     pub fn set_unprotected_families(&self, families: Vec<(String, u64)>) {
         *self.unprotected_families.lock() = families;
     }

@@ -27,10 +27,10 @@ use super::TelemetryConfig;
 use crate::env::{Rng, SharedRng};
 
 /// The `tracing` target of all exported spans.
-pub(super) const TARGET: &str = "sojourn_trace";
+pub(super) const SPAN_TARGET: &str = "sojourn_trace";
 
 /// The name of the W3C header that carries the trace context.
-const TRACEPARENT: &str = "traceparent";
+const TRACEPARENT_HEADER: &str = "traceparent";
 
 /// The length of a version 00 `traceparent` value. Longer values are invalid.
 const TRACEPARENT_BYTES_MAX: usize = 55;
@@ -43,38 +43,38 @@ pub type TraceParent = Arc<str>;
 pub struct Traces {
     /// The fraction of requests without a trace context that start a new trace. `None` if no collector is
     /// configured.
-    begun_ratio: Option<f64>,
+    sample_ratio: Option<f64>,
 }
 
 impl Traces {
     /// Creates the trace sampler from the node's telemetry settings.
     #[must_use]
     pub fn new(config: &TelemetryConfig) -> Self {
-        Self { begun_ratio: (!config.trace_endpoint.is_empty()).then_some(config.trace_ratio) }
+        Self { sample_ratio: (!config.trace_endpoint.is_empty()).then_some(config.trace_ratio) }
     }
 
     /// Creates the server span for a request. If the request has a `traceparent`, the span continues that
     /// trace. Otherwise, a sampled fraction of requests start a new trace, and the rest get a disabled span.
     #[must_use]
-    pub fn of_call(self, method: &'static str, caller: &str, rng: &SharedRng) -> Span {
-        let Some(ratio) = self.begun_ratio else { return Span::none() };
-        if caller.is_empty() && !(ratio > 0.0 && rng.with(|rng| rng.random_bool(ratio))) {
+    pub fn request_span(self, method: &'static str, traceparent: &str, rng: &SharedRng) -> Span {
+        let Some(ratio) = self.sample_ratio else { return Span::none() };
+        if traceparent.is_empty() && !(ratio > 0.0 && rng.with(|rng| rng.random_bool(ratio))) {
             return Span::none();
         }
         let span = info_span!(
-            target: TARGET, parent: None, "call", otel.name = method, otel.kind = "server",
+            target: SPAN_TARGET, parent: None, "call", otel.name = method, otel.kind = "server",
             otel.status_code = Empty, error.type = Empty
         );
-        join(&span, caller);
+        set_remote_parent(&span, traceparent);
         span
     }
 }
 
 /// Creates a child span of the current request. Returns a disabled span if the request is not traced.
 #[must_use]
-pub fn part(name: &'static str) -> Span {
+pub fn child_span(name: &'static str) -> Span {
     if is_traced(&Span::current()) {
-        info_span!(target: TARGET, "part", otel.name = name)
+        info_span!(target: SPAN_TARGET, "part", otel.name = name)
     } else {
         Span::none()
     }
@@ -82,14 +82,15 @@ pub fn part(name: &'static str) -> Span {
 
 /// Creates the span for applying a replicated write, as part of the trace of the request that made the write.
 #[must_use]
-pub fn of_apply(writer: &TraceParent) -> Span {
-    let span = info_span!(target: TARGET, parent: None, "apply", otel.name = "apply", otel.kind = "consumer");
-    join(&span, writer);
+pub fn replicated_write_span(writer: &TraceParent) -> Span {
+    let span =
+        info_span!(target: SPAN_TARGET, parent: None, "apply", otel.name = "apply", otel.kind = "consumer");
+    set_remote_parent(&span, writer);
     span
 }
 
 /// Marks the current request's span as failed with `reason`, if the request is traced.
-pub fn failed(reason: &str) {
+pub fn record_error(reason: &str) {
     let span = Span::current();
     if is_traced(&span) {
         span.record("error.type", reason).record("otel.status_code", "ERROR");
@@ -98,7 +99,7 @@ pub fn failed(reason: &str) {
 
 /// Returns the `traceparent` value to send to other nodes, or `None` if the current request is not traced.
 #[must_use]
-pub fn current() -> Option<TraceParent> {
+pub fn current_traceparent() -> Option<TraceParent> {
     let span = Span::current();
     if !is_traced(&span) {
         return None;
@@ -109,27 +110,27 @@ pub fn current() -> Option<TraceParent> {
     }
     let mut carrier = HashMap::new();
     TraceContextPropagator::new().inject_context(&context, &mut carrier);
-    carrier.remove(TRACEPARENT).map(Arc::from)
+    carrier.remove(TRACEPARENT_HEADER).map(Arc::from)
 }
 
 /// Accepts a `traceparent` value from a peer. Returns `None` if the value is empty or too long; its syntax is
 /// not checked.
 #[must_use]
-pub fn received(traceparent: &str) -> Option<TraceParent> {
+pub fn accept_traceparent(traceparent: &str) -> Option<TraceParent> {
     (!traceparent.is_empty() && traceparent.len() <= TRACEPARENT_BYTES_MAX).then(|| traceparent.into())
 }
 
 fn is_traced(span: &Span) -> bool {
-    span.metadata().is_some_and(|metadata| metadata.target() == TARGET)
+    span.metadata().is_some_and(|metadata| metadata.target() == SPAN_TARGET)
 }
 
 /// Sets the parent of `span` from a `traceparent` value. With an empty or malformed value, the span starts a
 /// new trace.
-fn join(span: &Span, parent: &str) {
+fn set_remote_parent(span: &Span, parent: &str) {
     if span.is_disabled() || parent.is_empty() {
         return;
     }
-    let carrier = HashMap::from([(TRACEPARENT.to_owned(), parent.to_owned())]);
+    let carrier = HashMap::from([(TRACEPARENT_HEADER.to_owned(), parent.to_owned())]);
     let context = TraceContextPropagator::new().extract_with_context(&Context::new(), &carrier);
     // This fails only if no collector is configured.
     let _ = span.set_parent(context);
@@ -137,10 +138,13 @@ fn join(span: &Span, parent: &str) {
 
 /// Builds a tracer provider that exports spans over OTLP. Must be called on the runtime that will send the
 /// spans.
-pub(super) fn exporter(config: &TelemetryConfig, node: &str) -> Result<SdkTracerProvider, String> {
+pub(super) fn build_tracer_provider(
+    config: &TelemetryConfig,
+    node: &str,
+) -> Result<SdkTracerProvider, String> {
     let mut exporter = SpanExporter::builder().with_tonic().with_endpoint(&config.trace_endpoint);
     if config.trace_endpoint.to_ascii_lowercase().starts_with("https://") {
-        exporter = exporter.with_tls_config(collector_tls(&config.trace_ca_file)?);
+        exporter = exporter.with_tls_config(collector_tls_config(&config.trace_ca_file)?);
     }
     let exporter = exporter
         .build()
@@ -155,21 +159,59 @@ pub(super) fn exporter(config: &TelemetryConfig, node: &str) -> Result<SdkTracer
 
 /// Builds the TLS configuration for the collector. It trusts the CAs in `ca_file`, or the system's root
 /// certificates if the path is empty.
-fn collector_tls(ca_file: &Path) -> Result<ClientTlsConfig, String> {
+fn collector_tls_config(ca_file: &Path) -> Result<ClientTlsConfig, String> {
     if ca_file.as_os_str().is_empty() {
         // The exporter trusts no CA by default, so the system's roots must be enabled explicitly.
         return Ok(ClientTlsConfig::new().with_native_roots());
     }
-    let unusable =
+    let ca_file_error =
         |error: &dyn Display| format!("{} (telemetry.trace_ca_file): {error}", text::display_path(ca_file));
-    let text = text::read_pem(ca_file).map_err(|error| unusable(&error))?;
+    let text = text::read_pem(ca_file).map_err(|error| ca_file_error(&error))?;
     let mut roots = RootCertStore::empty();
-    for certificate in pem::certificates(&text).map_err(|error| unusable(&error))? {
-        roots.add(certificate).map_err(|error| unusable(&error))?;
+    for certificate in pem::certificates(&text).map_err(|error| ca_file_error(&error))? {
+        roots.add(certificate).map_err(|error| ca_file_error(&error))?;
     }
     Ok(ClientTlsConfig::new().trust_anchors(roots.roots))
 }
 
 pub(super) fn tracer(provider: &SdkTracerProvider) -> SdkTracer {
     provider.tracer("sojourn")
+}
+
+#[deprecated(note = "renamed to `child_span`")]
+#[doc(hidden)]
+pub fn part(name: &'static str) -> Span {
+    child_span(name)
+}
+
+#[deprecated(note = "renamed to `replicated_write_span`")]
+#[doc(hidden)]
+pub fn of_apply(writer: &TraceParent) -> Span {
+    replicated_write_span(writer)
+}
+
+#[deprecated(note = "renamed to `record_error`")]
+#[doc(hidden)]
+pub fn failed(reason: &str) {
+    record_error(reason)
+}
+
+#[deprecated(note = "renamed to `current_traceparent`")]
+#[doc(hidden)]
+pub fn current() -> Option<TraceParent> {
+    current_traceparent()
+}
+
+#[deprecated(note = "renamed to `accept_traceparent`")]
+#[doc(hidden)]
+pub fn received(traceparent: &str) -> Option<TraceParent> {
+    accept_traceparent(traceparent)
+}
+
+impl Traces {
+    #[deprecated(note = "renamed to `request_span`")]
+    #[doc(hidden)]
+    pub fn of_call(self, method: &'static str, traceparent: &str, rng: &SharedRng) -> Span {
+        self.request_span(method, traceparent, rng)
+    }
 }

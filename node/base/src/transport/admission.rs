@@ -6,7 +6,7 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use tokio::sync::watch;
 
-use super::buffers::Account;
+use super::buffers::BufferAccount;
 use crate::security::PeerIdentity;
 use crate::status::Failure;
 
@@ -35,7 +35,7 @@ pub trait Admission: Send + Sync + 'static {
 
     /// Opens the account that tracks a new connection's buffer memory. Returns `None` if the caller's buffers
     /// are not limited.
-    fn open_account(&self, caller: &PeerIdentity) -> Option<Account> {
+    fn open_buffer_account(&self, caller: &PeerIdentity) -> Option<BufferAccount> {
         let _ = caller;
         None
     }
@@ -47,9 +47,9 @@ pub trait Admission: Send + Sync + 'static {
 
 /// An admission policy that allows every authenticated caller.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Everybody;
+pub(super) struct AdmitAll;
 
-impl Admission for Everybody {
+impl Admission for AdmitAll {
     fn is_removed(&self, _: &PeerIdentity) -> bool {
         false
     }

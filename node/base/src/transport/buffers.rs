@@ -14,69 +14,70 @@ use tokio_util::sync::CancellationToken;
 pub struct ClientBuffers {
     bytes_max: usize,
     next_id: AtomicU64,
-    ledger: Mutex<Ledger>,
+    ledger: Mutex<UsageLedger>,
 }
 
 #[derive(Default)]
-struct Ledger {
+struct UsageLedger {
     /// The metered bytes and the eviction token of each account, by account ID. Contains only accounts that
     /// exceed their unmetered allowance.
     accounts: BTreeMap<u64, (usize, CancellationToken)>,
-    bytes: usize,
-    evictions: u64,
+    total_bytes: usize,
+    eviction_count: u64,
 }
 
 /// Tracks the buffer memory that one connection uses.
 #[derive(Clone)]
-pub struct Account(Arc<Balance>);
+pub struct BufferAccount(Arc<AccountState>);
 
-struct Balance {
+struct AccountState {
     id: u64,
     buffers: Arc<ClientBuffers>,
-    bytes: AtomicUsize,
-    free_bytes: usize,
+    used_bytes: AtomicUsize,
+    unmetered_bytes: usize,
     evicted: CancellationToken,
 }
 
 /// A guard that counts a buffer's size against a connection's account until it is dropped.
-pub struct Charge {
-    account: Account,
+pub struct BufferCharge {
+    account: BufferAccount,
     bytes: usize,
 }
 
 impl ClientBuffers {
+    /// Creates a budget of `bytes_max` bytes for the buffers of all clients.
     pub fn new(bytes_max: usize) -> Arc<Self> {
         Arc::new(Self { bytes_max, next_id: AtomicU64::new(0), ledger: Mutex::default() })
     }
 
     /// Opens an account for a new connection. While the account uses at most `unmetered_bytes`, it takes no
     /// shared lock and is never evicted.
-    pub fn open_account(self: &Arc<Self>, free_bytes: usize) -> Account {
-        Account(Arc::new(Balance {
+    pub fn open_account(self: &Arc<Self>, unmetered_bytes: usize) -> BufferAccount {
+        BufferAccount(Arc::new(AccountState {
             id: self.next_id.fetch_add(1, Ordering::Relaxed),
             buffers: self.clone(),
-            bytes: AtomicUsize::new(0),
-            free_bytes,
+            used_bytes: AtomicUsize::new(0),
+            unmetered_bytes,
             evicted: CancellationToken::new(),
         }))
     }
 
     /// Records an account's current usage in the ledger, and evicts connections until the limits are met.
-    fn update(&self, balance: &Balance) {
+    fn update_usage(&self, balance: &AccountState) {
         let mut ledger = self.ledger.lock();
         ledger.remove(balance.id);
         // Read the usage under the lock, so that the last of several concurrent updates sees the final value.
-        let excess = balance.bytes.load(Ordering::Relaxed).saturating_sub(balance.free_bytes);
+        let excess = balance.used_bytes.load(Ordering::Relaxed).saturating_sub(balance.unmetered_bytes);
         // Do not count an evicted connection, because it is about to free its memory.
         if excess == 0 || balance.evicted.is_cancelled() {
             return;
         }
-        ledger.bytes += excess;
+        ledger.total_bytes += excess;
         ledger.accounts.insert(balance.id, (excess, balance.evicted.clone()));
         if excess > self.bytes_max / 2 {
             ledger.evict(balance.id);
         }
-        while ledger.bytes > self.bytes_max
+        while ledger.total_bytes > self.bytes_max
             && let Some((&largest, _)) = ledger.accounts.iter().max_by_key(|(_, (bytes, _))| *bytes)
         {
             ledger.evict(largest);
@@ -84,20 +85,20 @@ impl ClientBuffers {
     }
 }
 
-impl Ledger {
+impl UsageLedger {
     fn remove(&mut self, id: u64) -> Option<(usize, CancellationToken)> {
-        self.accounts.remove(&id).inspect(|(bytes, _)| self.bytes -= bytes)
+        self.accounts.remove(&id).inspect(|(bytes, _)| self.total_bytes -= bytes)
     }
 
     fn evict(&mut self, id: u64) {
         let Some((bytes, evicted)) = self.remove(id) else { return };
         evicted.cancel();
-        self.evictions += 1;
+        self.eviction_count += 1;
         // Log exponentially less often, so that a client that reconnects in a loop cannot flood the log.
-        if self.evictions.is_power_of_two() {
+        if self.eviction_count.is_power_of_two() {
             crate::warn!(
                 bytes,
-                total = self.evictions,
+                total = self.eviction_count,
                 "closed a client connection that exceeded the buffer limit \
                  (transport.client_buffer_bytes_max)"
             );
@@ -105,43 +106,46 @@ impl Ledger {
     }
 }
 
-impl Account {
-    pub fn charge(&self, bytes: usize) -> Charge {
-        let mut charge = Charge { account: self.clone(), bytes: 0 };
-        charge.set(bytes);
+impl BufferAccount {
+    /// Charges `bytes` to this account until the returned value is dropped.
+    pub fn charge(&self, bytes: usize) -> BufferCharge {
+        let mut charge = BufferCharge { account: self.clone(), bytes: 0 };
+        charge.resize(bytes);
         charge
     }
 
     /// Returns the token that is canceled when this account is evicted. The connection must then close.
-    pub fn evicted(&self) -> &CancellationToken {
+    pub fn eviction_token(&self) -> &CancellationToken {
         &self.0.evicted
     }
 }
 
-impl Charge {
+impl BufferCharge {
+    /// Returns the number of bytes that are currently charged.
     pub fn bytes(&self) -> usize {
         self.bytes
     }
 
-    pub fn set(&mut self, bytes: usize) {
+    /// Changes the charge to `bytes`.
+    pub fn resize(&mut self, bytes: usize) {
         // If the buffer shrinks, the difference wraps around, and the wrapping addition below subtracts it.
         let difference = bytes.wrapping_sub(std::mem::replace(&mut self.bytes, bytes));
         if difference == 0 {
             return;
         }
         let balance = &self.account.0;
-        let before = balance.bytes.fetch_add(difference, Ordering::Relaxed);
+        let before = balance.used_bytes.fetch_add(difference, Ordering::Relaxed);
         // Skip the shared lock if the usage is within the unmetered allowance both before and after the
         // change.
-        if before.max(before.wrapping_add(difference)) > balance.free_bytes {
-            balance.buffers.update(balance);
+        if before.max(before.wrapping_add(difference)) > balance.unmetered_bytes {
+            balance.buffers.update_usage(balance);
         }
     }
 }
 
-impl Drop for Charge {
+impl Drop for BufferCharge {
     fn drop(&mut self) {
-        self.set(0);
+        self.resize(0);
     }
 }
 
@@ -150,18 +154,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_largest_account_is_evicted_not_the_one_that_crosses_the_limit() {
+    fn evicts_largest_account_when_budget_is_exceeded() {
         let buffers = ClientBuffers::new(100);
         let accounts = [(); 4].map(|()| buffers.open_account(10));
-        let evicted = || accounts.each_ref().map(|account| account.evicted().is_cancelled());
+        let evicted = || accounts.each_ref().map(|account| account.eviction_token().is_cancelled());
         let mut charges = vec![accounts[0].charge(60), accounts[1].charge(50), accounts[2].charge(20)];
         charges.push(accounts[3].charge(10));
         assert_eq!(evicted(), [false; 4]);
-        charges[2].set(21);
+        charges[2].resize(21);
         assert_eq!(evicted(), [true, false, false, false]);
         charges.push(accounts[1].charge(11));
         assert_eq!(evicted(), [true, true, false, false], "one account may use half");
         drop(charges);
-        assert_eq!(buffers.ledger.lock().bytes, 0);
+        assert_eq!(buffers.ledger.lock().total_bytes, 0);
     }
 }

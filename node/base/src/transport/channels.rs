@@ -13,9 +13,9 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tonic::transport::{Channel, Endpoint, Uri};
 
-use super::closable::Closable;
+use super::closable::ClosableStream;
+use super::dns_cache::DnsCache;
 use super::limits::TransportLimits;
-use super::names::Names;
 use crate::env::{Connection, Environment};
 use crate::security::{IdentityError, NodeTls, PeerIdentity};
 
@@ -61,29 +61,34 @@ pub type PeerRoutes = BTreeMap<String, BTreeMap<String, String>>;
 pub struct TlsChannels {
     dialer: Arc<Dialer>,
     routes: PeerRoutes,
-    open: Mutex<BTreeMap<(String, PeerExpectation), Channel>>,
+    cached_channels: Mutex<BTreeMap<(String, PeerExpectation), Channel>>,
 }
 
 struct Dialer {
     env: Environment,
     tls: NodeTls,
     limits: TransportLimits,
-    names: Names,
+    dns_cache: DnsCache,
     /// The last connection error for each address. An error is logged again only when it changes.
-    refusals: Mutex<BTreeMap<String, String>>,
+    last_errors: Mutex<BTreeMap<String, String>>,
 }
 
 impl TlsChannels {
     /// Creates an empty channel cache whose connections present this node's certificate.
     #[must_use]
     pub fn new(env: Environment, tls: NodeTls, limits: TransportLimits, routes: PeerRoutes) -> Self {
-        let dialer =
-            Arc::new(Dialer { env, tls, limits, names: Names::default(), refusals: Mutex::default() });
-        Self { dialer, routes, open: Mutex::default() }
+        let dialer = Arc::new(Dialer {
+            env,
+            tls,
+            limits,
+            dns_cache: DnsCache::default(),
+            last_errors: Mutex::default(),
+        });
+        Self { dialer, routes, cached_channels: Mutex::default() }
     }
 
     /// Returns the configured route to the expected node, or `address` if there is none.
-    fn route<'a>(&'a self, address: &'a str, expect: &PeerExpectation) -> &'a str {
+    fn dial_address<'a>(&'a self, address: &'a str, expect: &PeerExpectation) -> &'a str {
         match expect {
             PeerExpectation::Node { name, region } => {
                 self.routes.get(region).and_then(|nodes| nodes.get(name)).map_or(address, String::as_str)
@@ -95,32 +100,32 @@ impl TlsChannels {
 
 impl PeerChannels for TlsChannels {
     fn channel(&self, address: &str, expect: PeerExpectation) -> Channel {
-        let address = self.route(address, &expect).to_owned();
-        let mut open = self.open.lock();
-        if let Some(channel) = open.get(&(address.clone(), expect.clone())) {
+        let address = self.dial_address(address, &expect).to_owned();
+        let mut cached = self.cached_channels.lock();
+        if let Some(channel) = cached.get(&(address.clone(), expect.clone())) {
             return channel.clone();
         }
-        let channel = self.dialer.clone().channel(address.clone(), expect.clone());
-        open.insert((address, expect), channel.clone());
+        let channel = self.dialer.clone().build_lazy_channel(address.clone(), expect.clone());
+        cached.insert((address, expect), channel.clone());
         channel
     }
 
     fn forget(&self, address: &str, expect: &PeerExpectation) {
-        let address = self.route(address, expect).to_owned();
-        self.open.lock().remove(&(address, expect.clone()));
+        let address = self.dial_address(address, expect).to_owned();
+        self.cached_channels.lock().remove(&(address, expect.clone()));
     }
 
     fn resolved(&self) -> BTreeMap<String, String> {
-        self.dialer.names.reached()
+        self.dialer.dns_cache.snapshot()
     }
 
     fn recall(&self, resolved: &BTreeMap<String, String>) {
-        self.dialer.names.recall(resolved);
+        self.dialer.dns_cache.restore(resolved);
     }
 }
 
 impl Dialer {
-    fn channel(self: Arc<Self>, address: String, expect: PeerExpectation) -> Channel {
+    fn build_lazy_channel(self: Arc<Self>, address: String, expect: PeerExpectation) -> Channel {
         let limits = &self.limits;
         let timeout = Duration::from_millis(limits.connect_timeout_ms);
         // The URI only sets the HTTP/2 `:authority` header. The connector below dials `address`.
@@ -132,7 +137,9 @@ impl Dialer {
             .keep_alive_timeout(Duration::from_millis(limits.keepalive_timeout_ms))
             .keep_alive_while_idle(true);
         endpoint.connect_with_connector_lazy(tower::service_fn(move |_: Uri| {
-            let (dialer, address, expect) = (self.clone(), address.clone(), expect.clone());
+            let dialer = self.clone();
+let address = address.clone();
+let expect = expect.clone();
             async move { redial_if_stale(timeout, || dialer.connect(&address, &expect)).await.map(TokioIo::new) }
         }))
     }
@@ -141,29 +148,30 @@ impl Dialer {
         &self,
         address: &str,
         expect: &PeerExpectation,
-    ) -> io::Result<Closable<TlsStream<Box<dyn Connection>>>> {
+    ) -> io::Result<ClosableStream<TlsStream<Box<dyn Connection>>>> {
         let host = server_name(address)?;
-        let (connection, place) = self.names.connect(&self.env, address).await?;
+        let (connection, resolved_address) = self.dns_cache.connect(&self.env, address).await?;
         let connector = TlsConnector::from(self.tls.client());
-        let shaken = connector.connect(host, connection).await;
-        let stream = shaken.inspect_err(|error| self.refuse(address, &format!("TLS handshake: {error}")))?;
+        let handshake_result = connector.connect(host, connection).await;
+        let stream = handshake_result
+            .inspect_err(|error| self.log_connect_error(address, &format!("TLS handshake: {error}")))?;
         let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
-        let distrusted =
-            check(chain.first().map(AsRef::as_ref), &self.tls.cluster_id, expect).and_then(|()| {
+        let trust_lost = check_peer_identity(chain.first().map(AsRef::as_ref), &self.tls.cluster_id, expect)
+            .and_then(|()| {
                 self.tls
-                    .follow_trust(chain.to_vec())
+                    .watch_peer_trust(chain.to_vec())
                     .ok_or_else(|| "its certificate has been revoked".to_owned())
             });
-        match distrusted {
-            Ok(distrusted) => {
+        match trust_lost {
+            Ok(trust_lost) => {
                 // Cache the address only now that the certificate has proved that the expected node is behind
                 // it.
-                self.names.reach(address, place);
-                self.refusals.lock().remove(address);
-                Ok(Closable::new(stream, distrusted, ()))
+                self.dns_cache.record_verified(address, resolved_address);
+                self.last_errors.lock().remove(address);
+                Ok(ClosableStream::new(stream, trust_lost, ()))
             }
             Err(reason) => {
-                self.refuse(address, &reason);
+                self.log_connect_error(address, &reason);
                 Err(io::Error::new(io::ErrorKind::PermissionDenied, reason))
             }
         }
@@ -171,15 +179,19 @@ impl Dialer {
 }
 
 impl Dialer {
-    fn refuse(&self, address: &str, reason: &str) {
-        let before = self.refusals.lock().insert(address.to_owned(), reason.to_owned());
-        if before.as_deref() != Some(reason) {
+    fn log_connect_error(&self, address: &str, reason: &str) {
+        let previous_reason = self.last_errors.lock().insert(address.to_owned(), reason.to_owned());
+        if previous_reason.as_deref() != Some(reason) {
             crate::warn!(address, reason, "cannot connect to a node");
         }
     }
 }
 
-fn check(leaf: Option<&[u8]>, cluster_id: &str, expect: &PeerExpectation) -> Result<(), String> {
+fn check_peer_identity(
+    leaf: Option<&[u8]>,
+    cluster_id: &str,
+    expect: &PeerExpectation,
+) -> Result<(), String> {
     let identity = leaf
         .ok_or(IdentityError::Missing)
         .and_then(|leaf| PeerIdentity::from_certificate(leaf, cluster_id))

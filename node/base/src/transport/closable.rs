@@ -8,29 +8,29 @@ use futures::future::BoxFuture;
 use tokio::io::{AsyncBufRead, AsyncRead, AsyncWrite, ReadBuf};
 
 /// An I/O stream that fails with `ConnectionAborted` once a given future completes.
-pub(super) struct Closable<S, T = ()> {
+pub(super) struct ClosableStream<S, T = ()> {
     stream: S,
     /// The future that closes the stream. `None` once it has completed.
-    close: Option<BoxFuture<'static, ()>>,
+    close_signal: Option<BoxFuture<'static, ()>>,
     /// A value that is kept alive for as long as the connection, such as a connection permit.
     pub(super) attachment: T,
 }
 
-impl<S, T> Closable<S, T> {
+impl<S, T> ClosableStream<S, T> {
     pub(super) fn new(stream: S, close: BoxFuture<'static, ()>, attachment: T) -> Self {
-        Self { stream, close: Some(close), attachment }
+        Self { stream, close_signal: Some(close), attachment }
     }
 
     fn check_open(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
-        self.close.take_if(|close| close.as_mut().poll(cx).is_ready());
-        if self.close.is_some() { Ok(()) } else { Err(io::ErrorKind::ConnectionAborted.into()) }
+        self.close_signal.take_if(|close| close.as_mut().poll(cx).is_ready());
+        if self.close_signal.is_some() { Ok(()) } else { Err(io::ErrorKind::ConnectionAborted.into()) }
     }
 
     /// Checks the close signal if a write is blocked, and otherwise returns `written` unchanged.
     ///
     /// Writes that make progress need no check, because HTTP/2 always has a read pending, which checks the
     /// signal. The exception is when a peer stops reading and so blocks the writes.
-    fn unless_closed<R>(
+    fn check_open_if_blocked<R>(
         &mut self,
         cx: &mut Context<'_>,
         written: Poll<io::Result<R>>,
@@ -42,7 +42,7 @@ impl<S, T> Closable<S, T> {
     }
 }
 
-impl<S: AsyncRead + Unpin, T: Unpin> AsyncRead for Closable<S, T> {
+impl<S: AsyncRead + Unpin, T: Unpin> AsyncRead for ClosableStream<S, T> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -53,7 +53,7 @@ impl<S: AsyncRead + Unpin, T: Unpin> AsyncRead for Closable<S, T> {
     }
 }
 
-impl<S: AsyncBufRead + Unpin, T: Unpin> AsyncBufRead for Closable<S, T> {
+impl<S: AsyncBufRead + Unpin, T: Unpin> AsyncBufRead for ClosableStream<S, T> {
     fn poll_fill_buf(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<&[u8]>> {
         let this = self.get_mut();
         this.check_open(cx)?;
@@ -65,20 +65,20 @@ impl<S: AsyncBufRead + Unpin, T: Unpin> AsyncBufRead for Closable<S, T> {
     }
 }
 
-impl<S: AsyncWrite + Unpin, T: Unpin> AsyncWrite for Closable<S, T> {
+impl<S: AsyncWrite + Unpin, T: Unpin> AsyncWrite for ClosableStream<S, T> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut self.stream).poll_write(cx, bytes);
-        self.unless_closed(cx, written)
+        self.check_open_if_blocked(cx, written)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let flushed = Pin::new(&mut self.stream).poll_flush(cx);
-        self.unless_closed(cx, flushed)
+        self.check_open_if_blocked(cx, flushed)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let closed = Pin::new(&mut self.stream).poll_shutdown(cx);
-        self.unless_closed(cx, closed)
+        self.check_open_if_blocked(cx, closed)
     }
 
     fn poll_write_vectored(
@@ -87,7 +87,7 @@ impl<S: AsyncWrite + Unpin, T: Unpin> AsyncWrite for Closable<S, T> {
         slices: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut self.stream).poll_write_vectored(cx, slices);
-        self.unless_closed(cx, written)
+        self.check_open_if_blocked(cx, written)
     }
 
     fn is_write_vectored(&self) -> bool {

@@ -12,19 +12,19 @@ use tower::{Layer, Service};
 use super::admission::Admission;
 use super::incoming::PeerConnection;
 use super::metering::StreamMeter;
-use super::refusal::refuse;
+use super::rejection::reject_request;
 use crate::env::Spawn;
 use crate::security::PeerIdentity;
 use crate::status::{Failure, Reason};
 
 /// The path prefixes of the internal services, which only nodes may call.
-const NODE_ONLY: [&str; 2] = ["/sojourn.replication.", "/sojourn.membership."];
+const NODE_ONLY_PATH_PREFIXES: [&str; 2] = ["/sojourn.replication.", "/sojourn.membership."];
 
 /// A layer that rejects callers without a valid identity, clients that call internal services, and removed
 /// nodes that call public services. The internal services reject removed nodes themselves, each with its own
 /// response.
 #[derive(Clone)]
-pub(super) struct GuardLayer {
+pub(super) struct AuthorizationLayer {
     pub(super) admission: Arc<dyn Admission>,
     pub(super) spawn: Arc<dyn Spawn>,
 }
@@ -32,21 +32,21 @@ pub(super) struct GuardLayer {
 /// The service that [`AuthorizationLayer`] creates. It authorizes each request, and meters the buffers of
 /// client requests.
 #[derive(Clone)]
-pub(super) struct Guard<S> {
+pub(super) struct AuthorizationService<S> {
     inner: S,
     spawn: Arc<dyn Spawn>,
     admission: Arc<dyn Admission>,
 }
 
-impl<S> Layer<S> for GuardLayer {
-    type Service = Guard<S>;
+impl<S> Layer<S> for AuthorizationLayer {
+    type Service = AuthorizationService<S>;
 
-    fn layer(&self, inner: S) -> Guard<S> {
-        Guard { inner, spawn: self.spawn.clone(), admission: self.admission.clone() }
+    fn layer(&self, inner: S) -> AuthorizationService<S> {
+        AuthorizationService { inner, spawn: self.spawn.clone(), admission: self.admission.clone() }
     }
 }
 
-impl<S> Service<Request<Body>> for Guard<S>
+impl<S> Service<Request<Body>> for AuthorizationService<S>
 where
     S: Service<Request<Body>, Response = Response<Body>, Future: Send + 'static, Error: Send + 'static>,
 {
@@ -61,27 +61,29 @@ where
 
     fn call(&mut self, mut request: Request<Body>) -> Self::Future {
         let connection = request.extensions().get::<PeerConnection>();
-        match admit(connection, request.uri().path(), &*self.admission) {
+        match authorize(connection, request.uri().path(), &*self.admission) {
             Ok(identity) => {
-                let account = connection.and_then(|connection| connection.account.clone());
+                let account = connection.and_then(|connection| connection.buffer_account.clone());
                 let meter = account.map(|account| StreamMeter::attach(account, &mut request));
                 request.extensions_mut().insert(identity);
                 let response = self.inner.call(request);
                 Either::Right(Box::pin(async move {
                     let response = response.await?;
                     Ok(match meter {
-                        Some(meter) => meter.measure(response).await,
+                        Some(meter) => meter.meter_response(response).await,
                         None => response,
                     })
                 }))
             }
-            Err(failure) => Either::Left(ready(Ok(refuse(request.into_body(), failure, &*self.spawn)))),
+            Err(failure) => {
+                Either::Left(ready(Ok(reject_request(request.into_body(), failure, &*self.spawn))))
+            }
         }
     }
 }
 
 /// Returns the caller's identity if the caller may call the method at `path`.
-fn admit(
+fn authorize(
     connection: Option<&PeerConnection>,
     path: &str,
     admission: &dyn Admission,
@@ -91,13 +93,13 @@ fn admit(
         Some(Err(reason)) => return Err(Failure::new(Reason::BadCertificate, reason.to_string())),
         None => return Err(Failure::new(Reason::BadCertificate, "no certificate was presented")),
     };
-    let internal = NODE_ONLY.iter().any(|prefix| path.starts_with(prefix));
+    let is_internal = NODE_ONLY_PATH_PREFIXES.iter().any(|prefix| path.starts_with(prefix));
     let is_node = matches!(identity, PeerIdentity::Node { .. });
-    if internal && !is_node {
+    if is_internal && !is_node {
         let message = format!("only nodes may call {path}, and {identity} is not a node");
         return Err(Failure::new(Reason::NodeCertificateRequired, message));
     }
-    if is_node && !internal && admission.is_removed(&identity) {
+    if is_node && !is_internal && admission.is_removed(&identity) {
         let message =
             format!("{identity} was removed from the cluster, so its certificate is no longer accepted");
         return Err(Failure::new(Reason::NodeRemoved, message));

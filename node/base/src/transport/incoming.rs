@@ -12,16 +12,16 @@ use tokio_rustls::server::TlsStream;
 use tonic::transport::server::Connected;
 
 use super::admission::Admission;
-use super::buffers::Account;
-use super::closable::Closable;
+use super::buffers::BufferAccount;
+use super::closable::ClosableStream;
+use super::connection_limiter::{ConnectionLimiter, ConnectionPermit};
 use super::limits::TransportLimits;
-use super::room::{Place, Room};
 use super::slots::EvictingSlots;
 use crate::env::{Connection, Endpoints, Environment, Listener};
 use crate::security::{IdentityError, NodeTls, PeerIdentity};
 
 /// How long to wait after `accept` fails, for example because the process has run out of file descriptors.
-const ACCEPT_RETRY: Duration = Duration::from_millis(50);
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// Information about an accepted connection, which is attached to each of its requests.
 #[derive(Clone)]
@@ -29,12 +29,13 @@ pub struct PeerConnection {
     /// The caller's verified identity, or the reason why its certificate has none. In the error case, every
     /// request fails with `UNAUTHENTICATED`.
     pub identity: Result<PeerIdentity, Arc<IdentityError>>,
-    pub(super) account: Option<Account>,
+    pub(super) buffer_account: Option<BufferAccount>,
 }
 
 /// An accepted TLS connection. It closes when its peer is revoked or removed, or exceeds the buffer limit.
-pub(super) type Accepted = Closable<TlsStream<Box<dyn Connection>>, (PeerConnection, Place)>;
-impl Connected for Accepted {
+pub(super) type AcceptedConnection =
+    ClosableStream<TlsStream<Box<dyn Connection>>, (PeerConnection, ConnectionPermit)>;
+impl Connected for AcceptedConnection {
     type ConnectInfo = PeerConnection;
 
     fn connect_info(&self) -> PeerConnection {
@@ -44,18 +45,18 @@ impl Connected for Accepted {
 
 /// Spawns the accept loop, and returns the receiver of established connections. The loop ends when the
 /// receiver is dropped.
-pub(super) fn accept(
+pub(super) fn spawn_accept_loop(
     mut listener: Box<dyn Listener>,
     tls: NodeTls,
     limits: &TransportLimits,
     env: &Environment,
     admission: Arc<dyn Admission>,
-) -> mpsc::Receiver<io::Result<Accepted>> {
+) -> mpsc::Receiver<io::Result<AcceptedConnection>> {
     let (sender, receiver) = mpsc::channel(16);
-    let room = Arc::new(Room::new(limits, env.clock.clone()));
+    let limiter = Arc::new(ConnectionLimiter::new(limits, env.clock.clone()));
     let timeout = Duration::from_millis(limits.handshake_timeout_ms);
     let spawn = env.spawn.clone();
-    let handshakes = EvictingSlots::new(limits.handshakes_max());
+    let handshake_slots = EvictingSlots::new(limits.handshakes_max());
     env.spawn.spawn(
         "transport.accept",
         Box::pin(async move {
@@ -66,22 +67,24 @@ pub(super) fn accept(
                         Ok(accepted) => accepted,
                         Err(error) => {
                             crate::warn!(%error, "cannot accept a connection");
-                            tokio::time::sleep(ACCEPT_RETRY).await;
+                            tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
                             continue;
                         }
                     }
                 };
-                let (tls, sender, admission) = (tls.clone(), sender.clone(), admission.clone());
-                let room = room.clone();
+                let tls = tls.clone();
+                let sender = sender.clone();
+                let admission = admission.clone();
+                let limiter = limiter.clone();
                 // If all slots are taken, this evicts the oldest handshake, so that stalled sockets cannot
                 // lock out new callers.
-                let shaking = handshakes.acquire().await;
+                let slot = handshake_slots.acquire().await;
                 let handshake = async move {
-                    let shaken = handshake(connection, &tls, &from, &*admission, &room);
-                    let shaken =
-                        shaking.evicted.run_until_cancelled(tokio::time::timeout(timeout, shaken)).await;
-                    drop(shaking);
-                    if let Some(Ok(Some(accepted))) = shaken {
+                    let outcome = handshake(connection, &tls, &from, &*admission, &limiter);
+                    let outcome =
+                        slot.evicted.run_until_cancelled(tokio::time::timeout(timeout, outcome)).await;
+                    drop(slot);
+                    if let Some(Ok(Some(accepted))) = outcome {
                         // The receiver is dropped only at shutdown, so the error can be ignored.
                         let _ = sender.send(Ok(accepted)).await;
                     }
@@ -100,13 +103,13 @@ async fn handshake(
     tls: &NodeTls,
     from: &str,
     admission: &dyn Admission,
-    room: &Room,
-) -> Option<Accepted> {
+    limiter: &ConnectionLimiter,
+) -> Option<AcceptedConnection> {
     let stream = match TlsAcceptor::from(tls.server()).accept(connection).await {
         Ok(stream) => stream,
         // This is not worth a warning: load balancers and supervisors connect and disconnect to check that
         // the port is open.
-        Err(error) if has_hung_up(&error) => {
+        Err(error) if is_disconnect(&error) => {
             crate::debug!(from, %error, "a connection closed before its TLS handshake");
             return None;
         }
@@ -127,18 +130,21 @@ async fn handshake(
         Ok(peer) => crate::debug!(from, %peer, "connection accepted"),
         Err(reason) => crate::warn!(from, %reason, "rejected a connection's certificate"),
     }
-    let most = identity.as_ref().ok().and_then(|peer| admission.connections_max(peer));
-    let place = room.of_caller(&identity, most)?;
-    let mut reasons_to_close = vec![tls.follow_trust(chain)?];
-    reasons_to_close.extend(identity.as_ref().ok().map(|peer| admission.removed(peer)));
-    let account = identity.as_ref().ok().and_then(|peer| admission.open_account(peer));
-    reasons_to_close
-        .extend(account.as_ref().map(|account| account.evicted().clone().cancelled_owned().boxed()));
-    let close = select_all(reasons_to_close).map(drop).boxed();
-    Some(Closable::new(stream, close, (PeerConnection { identity, account }, place)))
+    let caller_limit = identity.as_ref().ok().and_then(|peer| admission.connections_max(peer));
+    let permit = limiter.try_acquire(&identity, caller_limit)?;
+    let mut close_signals = vec![tls.watch_peer_trust(chain)?];
+    close_signals.extend(identity.as_ref().ok().map(|peer| admission.removed(peer)));
+    let buffer_account = identity.as_ref().ok().and_then(|peer| admission.open_buffer_account(peer));
+    close_signals.extend(
+        buffer_account
+            .as_ref()
+            .map(|buffer_account| buffer_account.eviction_token().clone().cancelled_owned().boxed()),
+    );
+    let close = select_all(close_signals).map(drop).boxed();
+    Some(ClosableStream::new(stream, close, (PeerConnection { identity, buffer_account }, permit)))
 }
 
-fn has_hung_up(error: &io::Error) -> bool {
+fn is_disconnect(error: &io::Error) -> bool {
     use io::ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, NotConnected, UnexpectedEof};
     matches!(error.kind(), UnexpectedEof | ConnectionReset | ConnectionAborted | BrokenPipe | NotConnected)
 }

@@ -15,10 +15,10 @@ use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::http::{Request, Response};
 
-use super::buffers::{Account, Charge};
+use super::buffers::{BufferAccount, BufferCharge};
 
 /// The size of a gRPC message prefix: one flag byte and a 4-byte length.
-const PREFIX_BYTES: usize = 5;
+const MESSAGE_PREFIX_BYTES: usize = 5;
 /// The minimum size at which response data is charged, in bytes. Smaller data is not worth the extra
 /// allocation.
 const CHARGED_BYTES_MIN: usize = 4 << 10;
@@ -28,43 +28,52 @@ type NextFrame = Option<Result<Frame<Bytes>, Status>>;
 /// Meters the buffer memory of one gRPC stream. Handlers can get it from the extensions of a client's
 /// request.
 pub struct StreamMeter {
-    account: Account,
-    received: Mutex<Received>,
+    account: BufferAccount,
+    request_usage: Mutex<RequestUsage>,
 }
 
-struct Received {
-    largest: Charge,
+struct RequestUsage {
+    largest_message_charge: BufferCharge,
     /// The size of the most recently completed message, in bytes. If one data frame completed several
     /// messages, this is the largest of them.
-    latest_bytes: usize,
+    latest_message_bytes: usize,
 }
 
 impl StreamMeter {
     /// Creates a meter, wraps the body of `request` to feed it, and stores it in the request's extensions.
-    pub(super) fn attach(account: Account, request: &mut Request<Body>) -> Arc<Self> {
-        let received = Mutex::new(Received { largest: account.charge(0), latest_bytes: 0 });
-        let meter = Arc::new(Self { account, received });
+    pub(super) fn attach(account: BufferAccount, request: &mut Request<Body>) -> Arc<Self> {
+        let request_usage =
+            Mutex::new(RequestUsage { largest_message_charge: account.charge(0), latest_message_bytes: 0 });
+        let meter = Arc::new(Self { account, request_usage });
         let body = std::mem::take(request.body_mut());
-        *request.body_mut() =
-            Body::new(RequestBody { body, framing: Framing::default(), meter: meter.clone() });
+        *request.body_mut() = Body::new(MeteredRequestBody {
+            body,
+            boundaries: MessageBoundaryTracker::default(),
+            meter: meter.clone(),
+        });
         request.extensions_mut().insert(meter.clone());
         meter
     }
 
     /// Charges the size of the most recently decoded message. Keep the charge for as long as waiting requests
     /// reference parts of that message.
-    pub fn retain_latest_message(&self) -> Charge {
-        self.account.charge(self.received.lock().latest_bytes)
+    pub fn retain_latest_message(&self) -> BufferCharge {
+        self.account.charge(self.request_usage.lock().latest_message_bytes)
     }
 
-    pub(super) async fn measure(&self, mut response: Response<Body>) -> Response<Body> {
+    pub(super) async fn meter_response(&self, mut response: Response<Body>) -> Response<Body> {
         if !response.body().is_end_stream() {
             let body = std::mem::take(response.body_mut());
-            let mut body = ResponseBody { body, first: None, account: self.account.clone(), largest: None };
+            let mut body = MeteredResponseBody {
+                body,
+                prefetched_frame: None,
+                account: self.account.clone(),
+                largest_frame_charge: None,
+            };
             // HTTP/2 polls a body only when the client's flow-control window is open. Poll the first frame
             // now, because a unary response would otherwise stay uncharged until then.
             if let Poll::Ready(frame) = poll_fn(|cx| Poll::Ready(Pin::new(&mut body).poll_frame(cx))).await {
-                body.first = Some(frame);
+                body.prefetched_frame = Some(frame);
             }
             *response.body_mut() = Body::new(body);
         }
@@ -75,44 +84,44 @@ impl StreamMeter {
 /// Tracks the gRPC message boundaries in a stream of bytes. This type is pure: it uses no clock, randomness
 /// or I/O.
 #[derive(Default)]
-struct Framing {
+struct MessageBoundaryTracker {
     /// The number of bytes received of the current message, including its prefix.
-    arrived: usize,
+    received_bytes: usize,
     /// The length of the current message without its prefix, in bytes. Valid only once the whole prefix has
     /// arrived.
-    length: u32,
+    payload_len: u32,
 }
 
-impl Framing {
+impl MessageBoundaryTracker {
     /// Consumes `data`, and returns the size of the largest message that it completes, if any.
     fn advance(&mut self, mut data: &[u8]) -> Option<usize> {
         let mut largest = None;
         while let [byte, ..] = data {
-            let step = if self.arrived < PREFIX_BYTES {
+            let consumed = if self.received_bytes < MESSAGE_PREFIX_BYTES {
                 // The flag byte is shifted in too, but the four length bytes push it out of the `u32`.
-                self.length = self.length << 8 | u32::from(*byte);
+                self.payload_len = self.payload_len << 8 | u32::from(*byte);
                 1
             } else {
-                data.len().min(PREFIX_BYTES + self.length as usize - self.arrived)
+                data.len().min(MESSAGE_PREFIX_BYTES + self.payload_len as usize - self.received_bytes)
             };
-            data = &data[step..];
-            self.arrived += step;
-            if self.arrived == PREFIX_BYTES + self.length as usize {
+            data = &data[consumed..];
+            self.received_bytes += consumed;
+            if self.received_bytes == MESSAGE_PREFIX_BYTES + self.payload_len as usize {
                 // `take` also resets the tracker for the next message.
-                largest = largest.max(Some(std::mem::take(self).arrived));
+                largest = largest.max(Some(std::mem::take(self).received_bytes));
             }
         }
         largest
     }
 }
 
-struct RequestBody {
+struct MeteredRequestBody {
     body: Body,
-    framing: Framing,
+    boundaries: MessageBoundaryTracker,
     meter: Arc<StreamMeter>,
 }
 
-impl HttpBody for RequestBody {
+impl HttpBody for MeteredRequestBody {
     type Data = Bytes;
     type Error = Status;
 
@@ -121,13 +130,17 @@ impl HttpBody for RequestBody {
         if let Poll::Ready(Some(Ok(frame))) = &polled
             && let Some(data) = frame.data_ref()
         {
-            let completed = self.framing.advance(data);
-            let mut received = self.meter.received.lock();
-            received.latest_bytes = completed.unwrap_or(received.latest_bytes);
+            let completed = self.boundaries.advance(data);
+            let mut received = self.meter.request_usage.lock();
+            received.latest_message_bytes = completed.unwrap_or(received.latest_message_bytes);
             // Count an incomplete message too, so that a client cannot use uncharged memory by never
             // finishing a message.
-            let largest = received.largest.bytes().max(received.latest_bytes).max(self.framing.arrived);
-            received.largest.set(largest);
+            let largest = received
+                .largest_message_charge
+                .bytes()
+                .max(received.latest_message_bytes)
+                .max(self.boundaries.received_bytes);
+            received.largest_message_charge.resize(largest);
         }
         polled
     }
@@ -141,18 +154,18 @@ impl HttpBody for RequestBody {
     }
 }
 
-struct ResponseBody {
+struct MeteredResponseBody {
     body: Body,
     /// The first frame, if `StreamMeter::meter_response` has already polled it.
-    first: Option<NextFrame>,
-    account: Account,
-    largest: Option<Arc<Charge>>,
+    prefetched_frame: Option<NextFrame>,
+    account: BufferAccount,
+    largest_frame_charge: Option<Arc<BufferCharge>>,
 }
 
 /// Response data that stays charged while HTTP/2 buffers it, which may be after the body has ended.
 struct ChargedData {
     data: Bytes,
-    _charge: Arc<Charge>,
+    _charge: Arc<BufferCharge>,
 }
 
 impl AsRef<[u8]> for ChargedData {
@@ -161,24 +174,25 @@ impl AsRef<[u8]> for ChargedData {
     }
 }
 
-impl ResponseBody {
+impl MeteredResponseBody {
     fn charge(&mut self, data: Bytes) -> Bytes {
         if data.len() < CHARGED_BYTES_MIN {
             return data;
         }
         // Frames share one charge, for the largest size so far. A larger frame gets a new charge.
-        self.largest.take_if(|charge| charge.bytes() < data.len());
-        let charge = self.largest.get_or_insert_with(|| Arc::new(self.account.charge(data.len())));
+        self.largest_frame_charge.take_if(|charge| charge.bytes() < data.len());
+        let charge =
+            self.largest_frame_charge.get_or_insert_with(|| Arc::new(self.account.charge(data.len())));
         Bytes::from_owner(ChargedData { data, _charge: charge.clone() })
     }
 }
 
-impl HttpBody for ResponseBody {
+impl HttpBody for MeteredResponseBody {
     type Data = Bytes;
     type Error = Status;
 
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<NextFrame> {
-        match self.first.take() {
+        match self.prefetched_frame.take() {
             Some(frame) => Poll::Ready(frame),
             None => Pin::new(&mut self.body)
                 .poll_frame(cx)
@@ -187,7 +201,7 @@ impl HttpBody for ResponseBody {
     }
 
     fn is_end_stream(&self) -> bool {
-        self.first.is_none() && self.body.is_end_stream()
+        self.prefetched_frame.is_none() && self.body.is_end_stream()
     }
 }
 
@@ -199,16 +213,16 @@ mod tests {
 
     proptest! {
         #[test]
-        fn messages_are_measured_in_any_pieces(
+        fn measures_messages_for_any_chunk_size(
             messages in prop::collection::vec((0..2_u8, 0..600_u32), 1..6),
             piece in 1..700_usize,
         ) {
             let encode = |(flag, length): &(u8, u32)| [&[*flag][..], &length.to_be_bytes(), &vec![7; *length as usize]].concat();
             let stream: Vec<u8> = messages.iter().flat_map(encode).collect();
-            let mut framing = Framing::default();
+            let mut framing = MessageBoundaryTracker::default();
             let largest = stream.chunks(piece).filter_map(|data| framing.advance(data)).max();
             prop_assert_eq!(largest, messages.iter().map(|message| encode(message).len()).max());
-            prop_assert_eq!(framing.arrived, 0);
+            prop_assert_eq!(framing.received_bytes, 0);
         }
     }
 }

@@ -7,27 +7,32 @@ mod admission;
 mod buffers;
 mod channels;
 mod closable;
+mod connection_limiter;
+mod dns_cache;
 mod guard;
 mod incoming;
 mod limits;
 mod metering;
-mod names;
-mod refusal;
-mod room;
+mod rejection;
 mod server;
 mod slots;
-mod starting;
+mod startup;
 
 pub use admission::Admission;
 pub use admission::RemovedNodes;
-pub use buffers::Charge;
-pub use buffers::{Account, ClientBuffers};
+pub use buffers::BufferCharge;
+pub use buffers::{BufferAccount, ClientBuffers};
 pub use channels::{PeerChannels, PeerExpectation, PeerRoutes, TlsChannels};
 pub use incoming::PeerConnection;
 pub use limits::TransportLimits;
 pub use metering::StreamMeter;
-pub use server::{SharedListener, TransportError, serve, serve_members, serve_while};
-pub use slots::{EvictingSlots, Slot};
-pub use starting::while_starting;
+pub use server::{SharedListener, TransportError, serve, serve_while, serve_with_admission};
+pub use slots::{ConnectionSlot, EvictingSlots};
+pub use startup::startup_routes;
 
 pub use crate::security::PeerIdentity;
+
+// Former names of the items above.
+#[allow(deprecated, reason = "released paths keep working")]
+#[doc(hidden)]
+pub use {self::server::serve_members, self::startup::while_starting};

@@ -11,9 +11,9 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::service::Routes;
 use tonic::transport::Server;
 
-use super::admission::{Admission, Everybody};
-use super::guard::GuardLayer;
-use super::incoming::accept;
+use super::admission::{Admission, AdmitAll};
+use super::guard::AuthorizationLayer;
+use super::incoming::spawn_accept_loop;
 use super::limits::TransportLimits;
 use crate::env::{Connection, Endpoints, Environment, Listener};
 use crate::security::NodeTls;
@@ -63,13 +63,13 @@ pub async fn serve_while<T>(
     env: &Environment,
     work: impl Future<Output = T>,
 ) -> T {
-    let served = serve(Box::new(listener.clone()), tls, routes, limits, env, std::future::pending());
-    tokio::pin!(served, work);
+    let server = serve(Box::new(listener.clone()), tls, routes, limits, env, std::future::pending());
+    tokio::pin!(server, work);
     tokio::select! {
         biased;
-        done = &mut work => done,
+        result = &mut work => result,
         // If the server fails, still finish the work. The next server on this listener will report the error.
-        _ = &mut served => work.await,
+        _ = &mut server => work.await,
     }
 }
 
@@ -86,7 +86,7 @@ pub async fn serve(
     env: &Environment,
     shutdown: impl Future<Output = ()>,
 ) -> Result<(), TransportError> {
-    serve_members(listener, tls, routes, limits, env, Arc::new(Everybody), shutdown).await
+    serve_with_admission(listener, tls, routes, limits, env, Arc::new(AdmitAll), shutdown).await
 }
 
 /// Serves `routes` like [`serve`], but applies the `admission` policy, which rejects removed nodes and
@@ -94,7 +94,7 @@ pub async fn serve(
 ///
 /// # Errors
 /// Returns an error if the gRPC server fails.
-pub async fn serve_members(
+pub async fn serve_with_admission(
     listener: Box<dyn Listener>,
     tls: NodeTls,
     routes: Routes,
@@ -103,9 +103,9 @@ pub async fn serve_members(
     admission: Arc<dyn Admission>,
     shutdown: impl Future<Output = ()>,
 ) -> Result<(), TransportError> {
-    let incoming = ReceiverStream::new(accept(listener, tls, limits, env, admission.clone()));
+    let incoming = ReceiverStream::new(spawn_accept_loop(listener, tls, limits, env, admission.clone()));
     let mut server = Server::builder()
-        .layer(GuardLayer { admission, spawn: env.spawn.clone() })
+        .layer(AuthorizationLayer { admission, spawn: env.spawn.clone() })
         .max_concurrent_streams(limits.streams_per_connection_max)
         .http2_max_header_list_size(limits.header_list_bytes_max)
         .http2_max_pending_accept_reset_streams(Some(limits.pending_resets_max))
@@ -120,4 +120,18 @@ pub async fn serve_members(
     }
     server.add_routes(routes).serve_with_incoming_shutdown(incoming, shutdown).await?;
     Ok(())
+}
+
+#[deprecated(note = "renamed to `serve_with_admission`")]
+#[doc(hidden)]
+pub async fn serve_members(
+    listener: Box<dyn Listener>,
+    tls: NodeTls,
+    routes: Routes,
+    limits: &TransportLimits,
+    env: &Environment,
+    admission: Arc<dyn Admission>,
+    shutdown: impl Future<Output = ()>,
+) -> Result<(), TransportError> {
+    serve_with_admission(listener, tls, routes, limits, env, admission, shutdown).await
 }

@@ -21,57 +21,58 @@ pub struct EvictingSlots {
     /// The eviction token of each occupied slot, keyed by the sequence number of its last activity. The first
     /// entry has been idle the longest.
     holders: Mutex<BTreeMap<u64, CancellationToken>>,
-    activities: AtomicU64,
+    next_activity_seq: AtomicU64,
 }
 
 /// A guard that occupies one connection slot until it is dropped or evicted.
-pub struct Slot {
+pub struct ConnectionSlot {
     slots: Arc<EvictingSlots>,
     /// The slot's key in `EvictingSlots::holders`. It changes only while that map is locked.
-    activity: AtomicU64,
+    last_activity_seq: AtomicU64,
     /// Canceled when the slot is evicted. The holder must then close its connection.
     pub evicted: CancellationToken,
 }
 
 impl EvictingSlots {
+    /// Creates a table with room for `capacity` connections.
     pub fn new(capacity: usize) -> Arc<Self> {
-        Arc::new(Self { capacity, holders: Mutex::default(), activities: AtomicU64::new(0) })
+        Arc::new(Self { capacity, holders: Mutex::default(), next_activity_seq: AtomicU64::new(0) })
     }
 
     /// Occupies a slot. If all slots are still taken after a short wait, evicts the least recently active
     /// holder.
-    pub async fn acquire(self: &Arc<Self>) -> Slot {
+    pub async fn acquire(self: &Arc<Self>) -> ConnectionSlot {
         if self.holders.lock().len() >= self.capacity {
             tokio::time::sleep(EVICTION_DELAY).await;
         }
         let mut holders = self.holders.lock();
         if holders.len() >= self.capacity
-            && let Some((_, idlest)) = holders.pop_first()
+            && let Some((_, longest_idle)) = holders.pop_first()
         {
-            idlest.cancel();
+            longest_idle.cancel();
         }
-        let activity = self.activities.fetch_add(1, Ordering::Relaxed);
+        let activity = self.next_activity_seq.fetch_add(1, Ordering::Relaxed);
         let evicted = CancellationToken::new();
         holders.insert(activity, evicted.clone());
-        Slot { slots: self.clone(), activity: activity.into(), evicted }
+        ConnectionSlot { slots: self.clone(), last_activity_seq: activity.into(), evicted }
     }
 }
 
-impl Slot {
+impl ConnectionSlot {
     /// Marks this slot as the most recently active, so that it is evicted last.
     pub fn touch(&self) {
         let mut holders = self.slots.holders.lock();
-        let activity = self.slots.activities.fetch_add(1, Ordering::Relaxed);
+        let activity = self.slots.next_activity_seq.fetch_add(1, Ordering::Relaxed);
         // An evicted slot is no longer in the map, and must not be inserted again.
-        if let Some(evicted) = holders.remove(&self.activity.swap(activity, Ordering::Relaxed)) {
+        if let Some(evicted) = holders.remove(&self.last_activity_seq.swap(activity, Ordering::Relaxed)) {
             holders.insert(activity, evicted);
         }
     }
 }
 
-impl Drop for Slot {
+impl Drop for ConnectionSlot {
     fn drop(&mut self) {
-        self.slots.holders.lock().remove(self.activity.get_mut());
+        self.slots.holders.lock().remove(self.last_activity_seq.get_mut());
     }
 }
 
@@ -80,7 +81,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn only_a_full_pool_evicts_and_the_longest_idle_holder_goes() {
+    async fn evicts_longest_idle_holder_only_when_full() {
         let slots = EvictingSlots::new(2);
         let busy = slots.acquire().await;
         drop(slots.acquire().await);

@@ -8,7 +8,11 @@ mod response;
 mod tests;
 mod write;
 
-pub(super) use options::{read_consistency, read_options, receipt_wait, write_options};
-pub(super) use read::{auth, read_answer, receipt, session, staleness, value};
-pub(super) use request::{Decoded, request, take_scope};
-pub(super) use response::{batch_reply, error, reply, reply_with};
+pub(super) use options::{
+    decode_read_consistency, decode_read_options, decode_receipt_wait, decode_write_options,
+};
+pub(super) use read::{
+    encode_auth, encode_get_response, encode_receipt, encode_session, encode_staleness, encode_value,
+};
+pub(super) use request::{DecodedRequest, decode_request, take_method_and_namespace};
+pub(super) use response::{encode_batch_reply, encode_reply, encode_reply_with, error_reply};

@@ -13,12 +13,12 @@ const READ_ATTRIBUTES_MAX: usize = 64;
 ///
 /// # Errors
 /// Fails if the consistency or durability level is unknown.
-pub(crate) fn write_options(message: Option<pb::WriteOptions>) -> Result<WriteOptions, Failure> {
+pub(crate) fn decode_write_options(message: Option<pb::WriteOptions>) -> Result<WriteOptions, Failure> {
     let pb::WriteOptions { consistency, durability, idempotency_key, causal_token } =
         message.unwrap_or_default();
     Ok(WriteOptions {
-        consistency: write_consistency(consistency)?,
-        durability: durability_level(durability)?,
+        consistency: decode_write_consistency(consistency)?,
+        durability: decode_durability(durability)?,
         idempotency_key,
         causal_token,
     })
@@ -29,41 +29,41 @@ pub(crate) fn write_options(message: Option<pb::WriteOptions>) -> Result<WriteOp
 /// # Errors
 /// Fails if the consistency level is unknown or applies only to writes, or if too many attributes are
 /// selected.
-pub(crate) fn read_options(message: Option<pb::ReadOptions>) -> Result<ReadOptions, Failure> {
+pub(crate) fn decode_read_options(message: Option<pb::ReadOptions>) -> Result<ReadOptions, Failure> {
     let message = message.unwrap_or_default();
     if message.attributes.len() > READ_ATTRIBUTES_MAX {
         let allowed =
             format!("a list of at most {READ_ATTRIBUTES_MAX} names, or empty to return all attributes");
-        return Err(Failure::field("options.attributes", &allowed));
+        return Err(Failure::invalid_field("options.attributes", &allowed));
     }
     Ok(ReadOptions {
         attributes: message.attributes,
         login_level_min: message.login_level_min,
         login_age_ms_max: message.login_age_ms_max,
         touch: message.touch,
-        consistency: read_consistency(message.consistency)?,
+        consistency: decode_read_consistency(message.consistency)?,
         causal_token: message.causal_token,
         revocations_staleness_ms_max: message.revocations_staleness_ms_max,
         report_revocations_staleness: message.report_revocations_staleness,
     })
 }
 
-pub(crate) fn receipt_wait(message: Option<pb::ReceiptWait>) -> ReceiptWait {
+pub(crate) fn decode_receipt_wait(message: Option<pb::ReceiptWait>) -> ReceiptWait {
     let pb::ReceiptWait { all, regions } = message.unwrap_or_default();
     ReceiptWait { all, regions }
 }
 
 /// Decodes a write's consistency level. Returns `None` if it is unspecified, so that the namespace's policy
 /// applies.
-fn write_consistency(number: i32) -> Result<Option<Consistency>, Failure> {
-    level(number, coordinator::consistency)
-        .ok_or_else(|| unknown(Reason::UnknownConsistency, "consistency", number, "0 to 4"))
+fn decode_write_consistency(number: i32) -> Result<Option<Consistency>, Failure> {
+    decode_level(number, coordinator::consistency_from_number)
+        .ok_or_else(|| unknown_level_error(Reason::UnknownConsistency, "consistency", number, "0 to 4"))
 }
 
 /// Decodes a read's consistency level. Returns `None` if it is unspecified, so that the namespace's policy
 /// applies.
-pub(crate) fn read_consistency(number: i32) -> Result<Option<Consistency>, Failure> {
-    let level = write_consistency(number)?;
+pub(crate) fn decode_read_consistency(number: i32) -> Result<Option<Consistency>, Failure> {
+    let level = decode_write_consistency(number)?;
     if level != Some(Consistency::EachQuorum) {
         return Ok(level);
     }
@@ -75,18 +75,18 @@ pub(crate) fn read_consistency(number: i32) -> Result<Option<Consistency>, Failu
 
 /// Decodes a write's durability level. Returns `None` if it is unspecified, so that the namespace's policy
 /// applies.
-fn durability_level(number: i32) -> Result<Option<Durability>, Failure> {
-    level(number, coordinator::durability)
-        .ok_or_else(|| unknown(Reason::UnknownDurability, "durability", number, "0 to 2"))
+fn decode_durability(number: i32) -> Result<Option<Durability>, Failure> {
+    decode_level(number, coordinator::durability_from_number)
+        .ok_or_else(|| unknown_level_error(Reason::UnknownDurability, "durability", number, "0 to 2"))
 }
 
 /// Decodes a protobuf enum value with `lookup`. Returns `Some(None)` for 0 (unspecified), and `None` for an
 /// unknown value.
-fn level<T>(number: i32, known: impl Fn(u64) -> Option<T>) -> Option<Option<T>> {
-    if number == 0 { Some(None) } else { u64::try_from(number).ok().and_then(known).map(Some) }
+fn decode_level<T>(number: i32, lookup: impl Fn(u64) -> Option<T>) -> Option<Option<T>> {
+    if number == 0 { Some(None) } else { u64::try_from(number).ok().and_then(lookup).map(Some) }
 }
 
-fn unknown(reason: Reason, field: &str, number: i32, allowed: &str) -> Failure {
+fn unknown_level_error(reason: Reason, field: &str, number: i32, allowed: &str) -> Failure {
     let field = format!("options.{field}");
     let message = format!("{field} has the unknown value {number}; valid values are {allowed}");
     Failure::new(reason, message).with("field", field).with("actual", number).with("allowed", allowed)
@@ -97,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn levels_have_the_numbers_of_the_interface() {
+    fn levels_match_protobuf_enum_values() {
         let levels = [
             (pb::Consistency::Unspecified, None),
             (pb::Consistency::LocalOne, Some(Consistency::LocalOne)),
@@ -106,7 +106,7 @@ mod tests {
             (pb::Consistency::All, Some(Consistency::All)),
         ];
         for (message, level) in levels {
-            assert_eq!(write_consistency(message.into()), Ok(level));
+            assert_eq!(decode_write_consistency(message.into()), Ok(level));
         }
         let durabilities = [
             (pb::Durability::Unspecified, None),
@@ -114,22 +114,22 @@ mod tests {
             (pb::Durability::Synced, Some(Durability::Synced)),
         ];
         for (message, level) in durabilities {
-            assert_eq!(durability_level(message.into()), Ok(level));
+            assert_eq!(decode_durability(message.into()), Ok(level));
         }
     }
 
     #[test]
-    fn unknown_levels_are_refused() {
-        let error = write_consistency(5).unwrap_err().into_error();
+    fn rejects_unknown_levels() {
+        let error = decode_write_consistency(5).unwrap_err().into_error();
         assert_eq!((error.reason.as_str(), error.metadata["actual"].as_str()), ("UNKNOWN_CONSISTENCY", "5"));
-        assert_eq!(read_consistency(-1).unwrap_err().reason(), Reason::UnknownConsistency);
-        assert_eq!(durability_level(3).unwrap_err().reason(), Reason::UnknownDurability);
+        assert_eq!(decode_read_consistency(-1).unwrap_err().reason(), Reason::UnknownConsistency);
+        assert_eq!(decode_durability(3).unwrap_err().reason(), Reason::UnknownDurability);
     }
 
     #[test]
-    fn each_quorum_is_for_writes() {
+    fn each_quorum_is_valid_only_for_writes() {
         let each = pb::Consistency::EachQuorum.into();
-        assert_eq!(write_consistency(each), Ok(Some(Consistency::EachQuorum)));
-        assert_eq!(read_consistency(each).unwrap_err().reason(), Reason::ConsistencyNotForReads);
+        assert_eq!(decode_write_consistency(each), Ok(Some(Consistency::EachQuorum)));
+        assert_eq!(decode_read_consistency(each).unwrap_err().reason(), Reason::ConsistencyNotForReads);
     }
 }

@@ -4,16 +4,17 @@ use bytes::Bytes;
 use sojourn_model::session::{AuthBlock, Key, Value, ValueKind};
 use sojourn_proto::session::v1 as pb;
 use sojourn_replication::RegionCoverage;
-use sojourn_service::coordinator::{LiveSession, ReadAnswer, Receipt, RegionStaleness};
+use sojourn_service::coordinator::{LiveSession, ReadResult, Receipt, RegionStaleness};
 
 /// Encodes a live session, and sets its `feed_key` to `key`.
-pub(crate) fn shown(live: LiveSession, key: &Key) -> pb::Session {
-    pb::Session { feed_key: Bytes::copy_from_slice(&key.0), ..session(live) }
+pub(crate) fn encode_session_with_key(live: LiveSession, key: &Key) -> pb::Session {
+    pb::Session { feed_key: Bytes::copy_from_slice(&key.0), ..encode_session(live) }
 }
 
 /// Encodes a live session, leaving its `feed_key` empty.
-pub(crate) fn session(session: LiveSession) -> pb::Session {
-    let attributes = session.attributes.into_iter().map(|(name, held)| (name, value(held)));
+pub(crate) fn encode_session(session: LiveSession) -> pb::Session {
+    let attributes =
+        session.attributes.into_iter().map(|(name, attribute_value)| (name, encode_value(attribute_value)));
     let sets = session.sets.into_iter().map(|(name, members)| (name, pb::SetMembers { members }));
     pb::Session {
         namespace: session.namespace,
@@ -23,7 +24,7 @@ pub(crate) fn session(session: LiveSession) -> pb::Session {
         last_seen_ms: session.last_seen_ms,
         expires_at_ms: session.expires_at_ms,
         rotated_at_ms: session.rotated_at_ms,
-        auth: session.auth.map(auth),
+        auth: session.auth.map(encode_auth),
         attributes: attributes.collect(),
         counters: session.counters.into_iter().collect(),
         sets: sets.collect(),
@@ -32,26 +33,31 @@ pub(crate) fn session(session: LiveSession) -> pb::Session {
 }
 
 /// Encodes the response to a read that the node `replica_id` has served.
-pub(crate) fn read_answer(answer: ReadAnswer, key: &Key, replica_id: u32) -> pb::GetResponse {
+pub(crate) fn encode_get_response(read: ReadResult, key: &Key, replica_id: u32) -> pb::GetResponse {
     pb::GetResponse {
-        session: Some(shown(answer.session, key)),
-        causal_token: answer.causal_token,
+        session: Some(encode_session_with_key(read.session, key)),
+        causal_token: read.causal_token,
         replica_id,
-        id_replaced: answer.id_replaced,
-        revocations_staleness: answer.staleness.into_iter().map(staleness).collect(),
-        answered_at_ms: answer.answered_at_ms,
+        id_replaced: read.id_replaced,
+        revocations_staleness: read.staleness.into_iter().map(encode_staleness).collect(),
+        answered_at_ms: read.answered_at_ms,
     }
 }
 
-pub(crate) fn staleness(RegionStaleness { region, staleness_ms }: RegionStaleness) -> pb::RegionStaleness {
+pub(crate) fn encode_staleness(
+    RegionStaleness { region, staleness_ms }: RegionStaleness,
+) -> pb::RegionStaleness {
     pb::RegionStaleness { region, staleness_ms }
 }
 
-pub(crate) fn receipt(receipt: Receipt) -> pb::Receipt {
-    pb::Receipt { regions: receipt.regions.into_iter().map(region).collect(), token: receipt.token }
+pub(crate) fn encode_receipt(receipt: Receipt) -> pb::Receipt {
+    pb::Receipt {
+        regions: receipt.regions.into_iter().map(encode_region_receipt).collect(),
+        token: receipt.token,
+    }
 }
 
-fn region((region, coverage): (String, RegionCoverage)) -> pb::RegionReceipt {
+fn encode_region_receipt((region, coverage): (String, RegionCoverage)) -> pb::RegionReceipt {
     let count = |replicas: usize| u32::try_from(replicas).unwrap_or(u32::MAX);
     pb::RegionReceipt {
         region,
@@ -61,24 +67,24 @@ fn region((region, coverage): (String, RegionCoverage)) -> pb::RegionReceipt {
     }
 }
 
-pub(crate) fn value(value: Value) -> pb::Value {
+pub(crate) fn encode_value(value: Value) -> pb::Value {
     let kind = match value.kind {
         ValueKind::Data => pb::value::Kind::Data(value.bytes),
-        ValueKind::Text => pb::value::Kind::Text(text(&value.bytes)),
-        ValueKind::Json => pb::value::Kind::Json(text(&value.bytes)),
+        ValueKind::Text => pb::value::Kind::Text(to_string_lossy(&value.bytes)),
+        ValueKind::Json => pb::value::Kind::Json(to_string_lossy(&value.bytes)),
     };
     pb::Value { kind: Some(kind) }
 }
 
 /// Converts a stored text value to a `String`. Text is validated when it is written, so any invalid UTF-8 is
 /// replaced instead of causing an error.
-fn text(bytes: &Bytes) -> String {
+fn to_string_lossy(bytes: &Bytes) -> String {
     // Try the strict conversion first because it is faster: it checks a word at a time, and the lossy one
     // checks each byte.
     std::str::from_utf8(bytes).map_or_else(|_| String::from_utf8_lossy(bytes).into_owned(), str::to_owned)
 }
 
-pub(crate) fn auth(auth: AuthBlock) -> pb::AuthBlock {
+pub(crate) fn encode_auth(auth: AuthBlock) -> pb::AuthBlock {
     let owned = |names: Vec<std::sync::Arc<str>>| names.iter().map(|name| (**name).to_owned()).collect();
     pb::AuthBlock {
         principal: (*auth.principal).to_owned(),
@@ -95,8 +101,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_receipt_tells_how_far_each_region_is() {
-        let pending = region(("us".into(), RegionCoverage { holding: 2, replicas: 3, complete: false }));
+    fn receipt_reports_progress_per_region() {
+        let pending =
+            encode_region_receipt(("us".into(), RegionCoverage { holding: 2, replicas: 3, complete: false }));
         assert_eq!((pending.applied, pending.replicas_applied, pending.replicas), (false, 2, 3));
     }
 }

@@ -5,37 +5,37 @@ use sojourn_base::status::{Failure, Reason};
 use sojourn_proto::session::v1 as pb;
 use sojourn_proto::session::v1::batch_get_result::Outcome as BatchOutcome;
 use sojourn_proto::session::v1::pipeline_reply::Reply;
-use sojourn_service::coordinator::{Outcome, Revoked, Written};
+use sojourn_service::coordinator::{Outcome, RevokeResult, WriteResult};
 use sojourn_service::service::Response;
 
-use super::read::{read_answer, receipt, shown};
+use super::read::{encode_get_response, encode_receipt, encode_session_with_key};
 
-pub(crate) fn error(failure: Failure) -> Reply {
+pub(crate) fn error_reply(failure: Failure) -> Reply {
     Reply::Error(failure.into_error())
 }
 
-pub(crate) fn reply(response: Response) -> Reply {
+pub(crate) fn encode_reply(response: Response) -> Reply {
     let Response { key, replica_id, .. } = response;
-    reply_with(response, |answer| Reply::Get(read_answer(answer, &key, replica_id)), |reply| reply)
+    encode_reply_with(response, |read| Reply::Get(encode_get_response(read, &key, replica_id)), |reply| reply)
 }
 
 /// Passes a read result to `on_read` without encoding it. Any other response is encoded and passed to
 /// `on_reply`.
-pub(crate) fn reply_with<R, T>(
+pub(crate) fn encode_reply_with<R, T>(
     Response { outcome, key, replica_id, session_id }: Response<R>,
     on_read: impl FnOnce(R) -> T,
     on_reply: impl FnOnce(Reply) -> T,
 ) -> T {
-    let shown = |session: Option<_>| session.map(|live| shown(live, &key));
+    let shown = |session: Option<_>| session.map(|live| encode_session_with_key(live, &key));
     on_reply(match outcome {
         Outcome::Read(read) => return on_read(read),
-        Outcome::Created(Written { session, causal_token, .. }) => Reply::Create(pb::CreateResponse {
+        Outcome::Created(WriteResult { session, causal_token, .. }) => Reply::Create(pb::CreateResponse {
             session_id,
             session: shown(session),
             causal_token,
             replica_id,
         }),
-        Outcome::Updated(Written { session, causal_token, expires_after_ms, .. }) => {
+        Outcome::Updated(WriteResult { session, causal_token, expires_after_ms, .. }) => {
             Reply::Update(pb::UpdateResponse {
                 session: shown(session),
                 causal_token,
@@ -43,36 +43,38 @@ pub(crate) fn reply_with<R, T>(
                 expires_after_ms,
             })
         }
-        Outcome::Touched(Written { causal_token, expires_at_ms, expires_after_ms, .. }) => {
+        Outcome::Touched(WriteResult { causal_token, expires_at_ms, expires_after_ms, .. }) => {
             Reply::Touch(pb::TouchResponse { expires_at_ms, causal_token, replica_id, expires_after_ms })
         }
-        Outcome::Rotated(Written { session, causal_token, .. }) => Reply::Rotate(pb::RotateResponse {
+        Outcome::Rotated(WriteResult { session, causal_token, .. }) => Reply::Rotate(pb::RotateResponse {
             session_id,
             session: shown(session),
             causal_token,
             replica_id,
         }),
-        Outcome::Revoked(Revoked { revoked_at_ms, reason, causal_token, receipt: applied }) => {
-            let receipt = Some(receipt(applied));
+        Outcome::Revoked(RevokeResult { revoked_at_ms, reason, causal_token, receipt: applied }) => {
+            let receipt = Some(encode_receipt(applied));
             Reply::Revoke(pb::RevokeResponse { revoked_at_ms, reason, causal_token, replica_id, receipt })
         }
-        Outcome::Receipt(applied) => Reply::Receipt(pb::ReceiptResponse { receipt: Some(receipt(applied)) }),
+        Outcome::Receipt(applied) => {
+            Reply::Receipt(pb::ReceiptResponse { receipt: Some(encode_receipt(applied)) })
+        }
     })
 }
 
 /// Encodes the results of a `BatchGet`. Results that do not fit into one message are replaced by errors.
-pub(crate) fn batch_reply(results: Vec<Result<Response, Failure>>, bytes_max: usize) -> Reply {
+pub(crate) fn encode_batch_reply(results: Vec<Result<Response, Failure>>, bytes_max: usize) -> Reply {
     // Reserve half of the message for the errors that replace results which do not fit.
-    let mut room = bytes_max / 2;
+    let mut remaining_bytes = bytes_max / 2;
     let results = results.into_iter().map(|result| {
-        let outcome = match result.map_or_else(error, reply) {
+        let outcome = match result.map_or_else(error_reply, encode_reply) {
             Reply::Get(found) => BatchOutcome::Found(found),
             Reply::Error(error) => BatchOutcome::Error(error),
             _ => BatchOutcome::Error(Failure::new(Reason::Internal, "unexpected response type").into_error()),
         };
         let result = pb::BatchGetResult { outcome: Some(outcome) };
-        if let Some(left) = room.checked_sub(result.encoded_len()) {
-            room = left;
+        if let Some(left) = remaining_bytes.checked_sub(result.encoded_len()) {
+            remaining_bytes = left;
             return result;
         }
         let message = "the response would be too large; request fewer session IDs at a time";

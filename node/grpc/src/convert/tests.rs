@@ -5,19 +5,19 @@ use bytes::Bytes;
 use sojourn_proto::session::v1 as pb;
 use sojourn_proto::session::v1::pipeline_call::Call;
 use sojourn_proto::session::v1::pipeline_reply::Reply;
-use sojourn_service::service::Origin;
+use sojourn_service::service::RequestSource;
 use sojourn_service::service::forward::{decode, encode};
 
-use super::{Decoded, reply, request, take_scope};
+use super::{DecodedRequest, decode_request, encode_reply, take_method_and_namespace};
 
-fn values() -> impl Iterator<Item = (String, pb::Value)> {
+fn sample_values() -> impl Iterator<Item = (String, pb::Value)> {
     use pb::value::Kind::{Data, Json, Text};
     let kinds =
         [("d", Data(Bytes::from_static(b"\xff"))), ("j", Json("[1]".into())), ("t", Text("é".into()))];
     kinds.into_iter().map(|(name, kind)| (name.to_owned(), pb::Value { kind: Some(kind) }))
 }
 
-fn auth() -> Option<pb::AuthBlock> {
+fn sample_auth() -> Option<pb::AuthBlock> {
     Some(pb::AuthBlock {
         principal: "ada".into(),
         level: 2,
@@ -28,11 +28,11 @@ fn auth() -> Option<pb::AuthBlock> {
     })
 }
 
-fn calls() -> [Call; 7] {
+fn sample_requests() -> [Call; 7] {
     let namespace = || "shop".to_owned();
     let id = || "id".to_owned();
     let changes = Some(pb::Changes {
-        set_attributes: values().collect(),
+        set_attributes: sample_values().collect(),
         remove_attributes: vec!["gone".into()],
         add_counters: [("n".to_owned(), -2)].into(),
         change_sets: vec![pb::SetChange {
@@ -40,7 +40,7 @@ fn calls() -> [Call; 7] {
             add: vec!["x".into()],
             remove: vec!["y".into()],
         }],
-        set_auth: auth(),
+        set_auth: sample_auth(),
         device: "phone".into(),
     });
     let options = |consistency, durability| {
@@ -81,7 +81,7 @@ fn calls() -> [Call; 7] {
             touch: true,
             return_session: true,
             options: options(1, 1),
-            expected_here: values()
+            expected_here: sample_values()
                 .map(|(name, value)| pb::Expectation { name, value: Some(value) })
                 .collect(),
             idle_timeout_ms: Some(3),
@@ -121,18 +121,20 @@ fn calls() -> [Call; 7] {
 }
 
 #[test]
-fn a_forwarded_request_equals_the_clients_request() {
-    for call in calls() {
+fn forwarded_request_equals_original() {
+    for call in sample_requests() {
         let mut received = call.clone();
-        let (_, namespace) = take_scope(&mut received);
-        let Decoded::Session(decoded) = request(received, Origin::Client) else { panic!("a batch") };
+        let (_, namespace) = take_method_and_namespace(&mut received);
+        let DecodedRequest::Session(decoded) = decode_request(received, RequestSource::Client) else {
+            panic!("a batch")
+        };
         let Ok(operation) = &decoded.operation else { panic!("malformed: {call:?}") };
-        assert_eq!(encode::call(&namespace, &decoded.session_id, operation), call);
+        assert_eq!(encode::encode_request(&namespace, &decoded.session_id, operation), call);
     }
 }
 
 #[test]
-fn the_client_gets_the_response_of_the_node_that_served_it() {
+fn forwarded_response_equals_original() {
     let session = Some(pb::Session {
         namespace: "shop".into(),
         created_at_ms: 1,
@@ -140,8 +142,8 @@ fn the_client_gets_the_response_of_the_node_that_served_it() {
         idle_timeout_ms: 3,
         last_seen_ms: 4,
         expires_at_ms: 5,
-        auth: auth(),
-        attributes: values().collect(),
+        auth: sample_auth(),
+        attributes: sample_values().collect(),
         counters: [("n".to_owned(), -2)].into(),
         sets: [("s".to_owned(), pb::SetMembers { members: vec!["x".into()] })].into(),
         rotated_at_ms: 6,
@@ -193,6 +195,6 @@ fn the_client_gets_the_response_of_the_node_that_served_it() {
         Reply::Receipt(pb::ReceiptResponse { receipt }),
     ];
     for served in replies {
-        assert_eq!(decode::response(served.clone()).map(reply), Ok(served));
+        assert_eq!(decode::decode_response(served.clone()).map(encode_reply), Ok(served));
     }
 }

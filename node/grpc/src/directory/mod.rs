@@ -4,4 +4,4 @@ mod policies;
 mod principals;
 mod service;
 
-pub(super) use service::Directory;
+pub(super) use service::DirectoryServiceImpl;

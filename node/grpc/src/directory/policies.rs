@@ -10,10 +10,10 @@ use crate::handler::Handler;
 use crate::status::Failure;
 
 /// The page size of `ListPolicies` if the request does not set one.
-const POLICIES_DEFAULT: u32 = 100;
+const PAGE_SIZE_DEFAULT: u32 = 100;
 
 /// The maximum page size of `ListPolicies`.
-const POLICIES_MAX: u32 = 1_000;
+const PAGE_SIZE_MAX: u32 = 1_000;
 
 impl Handler {
     pub(super) async fn get_policy(
@@ -22,7 +22,7 @@ impl Handler {
         _: Deadline,
     ) -> Result<pb::GetPolicyResponse, Failure> {
         let policy = self.coordinator.policy(&request.namespace).await?;
-        Ok(pb::GetPolicyResponse { policy: Some(message(&policy)) })
+        Ok(pb::GetPolicyResponse { policy: Some(encode_policy(&policy)) })
     }
 
     pub(super) async fn set_policy(
@@ -30,10 +30,10 @@ impl Handler {
         request: pb::SetPolicyRequest,
         deadline: Deadline,
     ) -> Result<pb::SetPolicyResponse, Failure> {
-        let policy = policy(&request.preset, request.policy.unwrap_or_default())?;
-        let options = convert::write_options(request.options)?;
+        let policy = decode_policy(&request.preset, request.policy.unwrap_or_default())?;
+        let options = convert::decode_write_options(request.options)?;
         let policy = self.coordinator.set_policy(&request.namespace, &policy, options, deadline).await?;
-        Ok(pb::SetPolicyResponse { policy: Some(message(&policy)), replica_id: self.replica_id() })
+        Ok(pb::SetPolicyResponse { policy: Some(encode_policy(&policy)), replica_id: self.replica_id() })
     }
 
     pub(super) async fn end_namespace(
@@ -41,9 +41,10 @@ impl Handler {
         request: pb::EndNamespaceRequest,
         deadline: Deadline,
     ) -> Result<pb::EndNamespaceResponse, Failure> {
-        let (options, wait) = (convert::write_options(request.options)?, convert::receipt_wait(request.wait));
-        let receipt = self.coordinator.end_namespace(&request.namespace, options, wait, deadline).await?;
-        let receipt = Some(convert::receipt(receipt));
+        let options = convert::decode_write_options(request.options)?;
+        let wait = convert::decode_receipt_wait(request.wait);
+        let receipt = self.coordinator.revoke_namespace(&request.namespace, options, wait, deadline).await?;
+        let receipt = Some(convert::encode_receipt(receipt));
         Ok(pb::EndNamespaceResponse { replica_id: self.replica_id(), receipt })
     }
 
@@ -53,55 +54,59 @@ impl Handler {
         _: Deadline,
     ) -> Result<pb::ListPoliciesResponse, Failure> {
         let policies_max = match request.policies_max {
-            0 => POLICIES_DEFAULT,
-            asked @ 1..=POLICIES_MAX => asked,
-            _ => return Err(Failure::field("policies_max", "0 to 1000")),
+            0 => PAGE_SIZE_DEFAULT,
+            requested @ 1..=PAGE_SIZE_MAX => requested,
+            _ => return Err(Failure::invalid_field("policies_max", "0 to 1000")),
         };
-        let after = read_token(&request.page_token)?;
+        let after = decode_page_token(&request.page_token)?;
         let page = self.coordinator.list_policies(after, policies_max as usize).await?;
         let policies = page.policies.into_iter();
         Ok(pb::ListPoliciesResponse {
             policies: policies
-                .map(|(namespace, policy)| pb::NamespacePolicy { namespace, policy: Some(message(&policy)) })
+                .map(|(namespace, policy)| pb::NamespacePolicy {
+                    namespace,
+                    policy: Some(encode_policy(&policy)),
+                })
                 .collect(),
             next_page_token: page.next.map(|key| bytes::Bytes::copy_from_slice(&key.0)).unwrap_or_default(),
         })
     }
 }
 
-fn read_token(token: &[u8]) -> Result<Option<Key>, Failure> {
+fn decode_page_token(token: &[u8]) -> Result<Option<Key>, Failure> {
     if token.is_empty() {
         return Ok(None);
     }
     let key = <[u8; 16]>::try_from(token).map(Key);
-    key.map(Some)
-        .map_err(|_| Failure::field("page_token", "empty, or the next_page_token from a previous response"))
+    key.map(Some).map_err(|_| {
+        Failure::invalid_field("page_token", "empty, or the next_page_token from a previous response")
+    })
 }
 
 /// Builds a policy from `preset`, and applies the fields that are set in `overrides`.
-fn policy(preset: &str, over: pb::Policy) -> Result<Policy, Failure> {
+fn decode_policy(preset: &str, overrides: pb::Policy) -> Result<Policy, Failure> {
     let mut policy = match preset {
         "" => Policy::default(),
         preset => Policy::preset(preset).ok_or_else(|| {
-            Failure::field("preset", &format!("empty or one of {}", Policy::PRESETS.join(", ")))
+            Failure::invalid_field("preset", &format!("empty or one of {}", Policy::PRESETS.join(", ")))
         })?,
     };
     let settings = [
-        ("idle_timeout_ms", over.idle_timeout_ms),
-        ("absolute_timeout_ms", over.absolute_timeout_ms),
-        ("attributes_max", over.attributes_max),
-        ("value_bytes_max", over.value_bytes_max),
-        ("session_bytes_max", over.session_bytes_max),
-        ("sessions_max", over.sessions_max),
-        ("on_sessions_max", over.refuse_beyond_sessions_max.map(u64::from)),
-        ("adopted_ids_allowed", over.adopted_ids_allowed.map(u64::from)),
-        ("tighten_at_once", over.tighten_at_once.map(u64::from)),
-        ("write_consistency", over.write_consistency.map(level)),
-        ("read_consistency", over.read_consistency.map(level)),
-        ("durability", over.durability.map(level)),
+        ("idle_timeout_ms", overrides.idle_timeout_ms),
+        ("absolute_timeout_ms", overrides.absolute_timeout_ms),
+        ("attributes_max", overrides.attributes_max),
+        ("value_bytes_max", overrides.value_bytes_max),
+        ("session_bytes_max", overrides.session_bytes_max),
+        ("sessions_max", overrides.sessions_max),
+        ("on_sessions_max", overrides.refuse_beyond_sessions_max.map(u64::from)),
+        ("adopted_ids_allowed", overrides.adopted_ids_allowed.map(u64::from)),
+        ("tighten_at_once", overrides.tighten_at_once.map(u64::from)),
+        ("write_consistency", overrides.write_consistency.map(level_from_proto)),
+        ("read_consistency", overrides.read_consistency.map(level_from_proto)),
+        ("durability", overrides.durability.map(level_from_proto)),
     ];
-    if let Some(number) = over.read_consistency {
-        convert::read_consistency(number)?;
+    if let Some(number) = overrides.read_consistency {
+        convert::decode_read_consistency(number)?;
     }
     for (name, value) in settings.into_iter().filter(|(_, value)| value.is_some()) {
         policy.set(name, value);
@@ -109,7 +114,7 @@ fn policy(preset: &str, over: pb::Policy) -> Result<Policy, Failure> {
     Ok(policy)
 }
 
-fn message(policy: &Policy) -> pb::Policy {
+fn encode_policy(policy: &Policy) -> pb::Policy {
     pb::Policy {
         version: policy.version,
         idle_timeout_ms: policy.idle_timeout_ms,
@@ -121,18 +126,18 @@ fn message(policy: &Policy) -> pb::Policy {
         refuse_beyond_sessions_max: policy.on_sessions_max.map(|on| on == 1),
         adopted_ids_allowed: policy.adopted_ids_allowed.map(|allowed| allowed == 1),
         tighten_at_once: policy.tighten_at_once.map(|tighten| tighten == 1),
-        write_consistency: policy.write_consistency.and_then(number),
-        read_consistency: policy.read_consistency.and_then(number),
-        durability: policy.durability.and_then(number),
+        write_consistency: policy.write_consistency.and_then(level_to_proto),
+        read_consistency: policy.read_consistency.and_then(level_to_proto),
+        durability: policy.durability.and_then(level_to_proto),
     }
 }
 
 /// Converts a protobuf enum value to a policy setting. A negative value becomes 0, which policy validation
 /// rejects.
-fn level(number: i32) -> u64 {
+fn level_from_proto(number: i32) -> u64 {
     u64::try_from(number).unwrap_or(0)
 }
 
-fn number(level: u64) -> Option<i32> {
+fn level_to_proto(level: u64) -> Option<i32> {
     i32::try_from(level).ok()
 }

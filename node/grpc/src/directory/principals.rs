@@ -16,9 +16,9 @@ impl Handler {
         pb::ListSessionsRequest { namespace, principal }: pb::ListSessionsRequest,
         deadline: Deadline,
     ) -> Result<pb::ListSessionsResponse, Failure> {
-        let of = PrincipalName { namespace: &namespace, principal: &principal };
-        let sessions = self.coordinator.list_sessions(of, deadline).await?;
-        Ok(pb::ListSessionsResponse { sessions: sessions.into_iter().map(summary).collect() })
+        let principal_name = PrincipalName { namespace: &namespace, principal: &principal };
+        let sessions = self.coordinator.list_sessions(principal_name, deadline).await?;
+        Ok(pb::ListSessionsResponse { sessions: sessions.into_iter().map(encode_session_summary).collect() })
     }
 
     pub(crate) async fn end_session(
@@ -26,14 +26,19 @@ impl Handler {
         request: pb::EndSessionRequest,
         deadline: Deadline,
     ) -> Result<pb::EndSessionResponse, Failure> {
-        let of = PrincipalName { namespace: &request.namespace, principal: &request.principal };
-        of.check()?;
+        let principal_name = PrincipalName { namespace: &request.namespace, principal: &request.principal };
+        principal_name.check()?;
         let key = <[u8; 16]>::try_from(&request.session_ref[..]).map(Key);
-        let key =
-            key.map_err(|_| Failure::field("session_ref", "a 16-byte session reference from ListSessions"))?;
-        let (options, wait) = (convert::write_options(request.options)?, convert::receipt_wait(request.wait));
-        let receipt = self.coordinator.end_session(of, key, &request.reason, options, wait, deadline).await?;
-        let receipt = Some(convert::receipt(receipt));
+        let key = key.map_err(|_| {
+            Failure::invalid_field("session_ref", "a 16-byte session reference from ListSessions")
+        })?;
+        let options = convert::decode_write_options(request.options)?;
+        let wait = convert::decode_receipt_wait(request.wait);
+        let receipt = self
+            .coordinator
+            .revoke_principal_session(principal_name, key, &request.reason, options, wait, deadline)
+            .await?;
+        let receipt = Some(convert::encode_receipt(receipt));
         Ok(pb::EndSessionResponse { replica_id: self.replica_id(), receipt })
     }
 
@@ -43,15 +48,17 @@ impl Handler {
         request: pb::EndAllSessionsRequest,
         deadline: Deadline,
     ) -> Result<pb::EndAllSessionsResponse, Failure> {
-        let of = PrincipalName { namespace: &request.namespace, principal: &request.principal };
-        of.check()?;
-        let kept = match &request.keep_session_id[..] {
+        let principal_name = PrincipalName { namespace: &request.namespace, principal: &request.principal };
+        principal_name.check()?;
+        let kept_key = match &request.keep_session_id[..] {
             "" => None,
-            id => Some(self.own_session(permit, &request, id, deadline).await?),
+            id => Some(self.resolve_session_to_keep(permit, &request, id, deadline).await?),
         };
-        let (options, wait) = (convert::write_options(request.options)?, convert::receipt_wait(request.wait));
-        let receipt = self.coordinator.end_all_sessions(of, kept, options, wait, deadline).await?;
-        let receipt = Some(convert::receipt(receipt));
+        let options = convert::decode_write_options(request.options)?;
+        let wait = convert::decode_receipt_wait(request.wait);
+        let receipt =
+            self.coordinator.revoke_all_sessions(principal_name, kept_key, options, wait, deadline).await?;
+        let receipt = Some(convert::encode_receipt(receipt));
         Ok(pb::EndAllSessionsResponse { replica_id: self.replica_id(), receipt })
     }
 
@@ -60,14 +67,14 @@ impl Handler {
         request: pb::ReceiptRequest,
         deadline: Deadline,
     ) -> Result<pb::ReceiptResponse, Failure> {
-        let wait = convert::receipt_wait(request.wait);
+        let wait = convert::decode_receipt_wait(request.wait);
         let receipt = self.coordinator.principal_receipt(&request.token, wait, deadline).await?;
-        Ok(pb::ReceiptResponse { receipt: Some(convert::receipt(receipt)) })
+        Ok(pb::ReceiptResponse { receipt: Some(convert::encode_receipt(receipt)) })
     }
 
     /// Returns the key of the session that a global logout should keep. Fails unless `id` belongs to a live
     /// session of the principal.
-    async fn own_session(
+    async fn resolve_session_to_keep(
         &self,
         permit: &Permit<'_>,
         request: &pb::EndAllSessionsRequest,
@@ -77,15 +84,15 @@ impl Handler {
         let causal_token = request.options.as_ref().map(|options| options.causal_token.clone());
         let options =
             ReadOptions { causal_token: causal_token.unwrap_or_default(), ..ReadOptions::default() };
-        let response = self.service.read_within(permit, id.to_owned(), options, deadline).await?;
+        let response = self.service.read_admitted(permit, id.to_owned(), options, deadline).await?;
         match response.outcome {
             Outcome::Read(read) if read.session.principal() == Some(&request.principal) => Ok(response.key),
-            _ => Err(Failure::field("keep_session_id", "the ID of a live session of this principal")),
+            _ => Err(Failure::invalid_field("keep_session_id", "the ID of a live session of this principal")),
         }
     }
 }
 
-fn summary(session: ListedSession) -> pb::SessionSummary {
+fn encode_session_summary(session: ListedSession) -> pb::SessionSummary {
     pb::SessionSummary {
         session_ref: Bytes::copy_from_slice(&session.key.0),
         created_at_ms: session.created_at_ms,

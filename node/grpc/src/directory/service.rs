@@ -8,15 +8,15 @@ use tonic::{Request, Response, Status};
 
 use super::super::handler::Handler;
 use super::super::timeout;
-use crate::access::{RequiresGrant, Seen};
+use crate::access::{FilterByGrants, RequiresGrant};
 use crate::status::Failure;
 
 /// The implementation of the gRPC `DirectoryService`.
-pub(crate) struct Directory {
+pub(crate) struct DirectoryServiceImpl {
     handler: Arc<Handler>,
 }
 
-impl Directory {
+impl DirectoryServiceImpl {
     pub(crate) fn new(handler: Arc<Handler>) -> Self {
         Self { handler }
     }
@@ -27,19 +27,19 @@ impl Directory {
 macro_rules! unary {
     ($($method:ident: $request:ident -> $response:ident by $handler:ident $(with $permit:ident)?;)*) => {
         #[tonic::async_trait]
-        impl DirectoryService for Directory {
+        impl DirectoryService for DirectoryServiceImpl {
             $(async fn $method(
                 &self,
                 request: Request<pb::$request>,
             ) -> Result<Response<pb::$response>, Status> {
                 let (metadata, extensions, message) = request.into_parts();
                 let caller = self.handler.caller(&extensions);
-                let timeout = timeout::timeout(&metadata)?;
+                let timeout = timeout::request_timeout(&metadata)?;
                 let permit = message.permit(&caller).map_err(Failure::into_status)?;
                 $(let $permit = &permit;)?
                 let serve = |deadline| self.handler.$handler($($permit,)? message, deadline);
                 let response = self.handler.service.execute(&permit, timeout, serve).await;
-                response.map(|response| Response::new(response.seen_by(&caller))).map_err(Failure::into_status)
+                response.map(|response| Response::new(response.filter_for_caller(&caller))).map_err(Failure::into_status)
             })*
         }
     };

@@ -1,8 +1,8 @@
 //! Implements `sojourn.export.v1.ExportService`, which exports and imports a namespace's records.
 
-mod give;
+mod exporter;
+mod importer;
 mod tag;
-mod take;
 mod tombstone;
 
 use std::pin::Pin;
@@ -17,46 +17,51 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
 
-use self::give::Giver;
-use self::tag::Tagger;
-use super::access::{RequiresGrant, Seen, while_granted};
+use self::exporter::PartitionExporter;
+use self::tag::RecordAuthenticator;
+use super::access::{FilterByGrants, RequiresGrant, end_when_grant_removed};
 use super::handler::Handler;
-use super::stalled::unless_stalled;
+use super::stalled::with_stall_timeout;
 use super::status::{Failure, Reason};
 use super::timeout;
 
 /// The maximum number of concurrent exports and imports on a node. The limit is low because they are rare and
 /// each one buffers records in memory.
-const TRANSFERS_MAX: usize = 8;
+const CONCURRENT_TRANSFERS_MAX: usize = 8;
 
 /// The implementation of the gRPC `ExportService`.
-pub(super) struct Exports {
+pub(super) struct ExportServiceImpl {
     handler: Arc<Handler>,
-    tagger: Arc<Tagger>,
-    transfers: Arc<Semaphore>,
+    authenticator: Arc<RecordAuthenticator>,
+    transfer_slots: Arc<Semaphore>,
     stopping: CancellationToken,
 }
 
-impl Exports {
+impl ExportServiceImpl {
     /// Creates the service. Export streams end when `stopping` is canceled.
     #[must_use]
     pub(super) fn new(handler: Arc<Handler>, stopping: CancellationToken) -> Self {
-        let tagger = Arc::new(Tagger::new(&handler.key_secret));
-        Self { handler, tagger, transfers: Arc::new(Semaphore::new(TRANSFERS_MAX)), stopping }
+        let authenticator = Arc::new(RecordAuthenticator::new(&handler.key_secret));
+        Self {
+            handler,
+            authenticator,
+            transfer_slots: Arc::new(Semaphore::new(CONCURRENT_TRANSFERS_MAX)),
+            stopping,
+        }
     }
 
-    fn lineage(&self) -> Result<[u8; 16], Failure> {
+    fn local_lineage(&self) -> Result<[u8; 16], Failure> {
         let unknown = || {
             Failure::new(
                 Reason::NotReady,
                 "this node has not yet learned which node bootstrapped the cluster",
             )
         };
-        tag::lineage(&self.handler.coordinator.router.membership()).ok_or_else(unknown)
+        tag::cluster_lineage(&self.handler.coordinator.router.membership()).ok_or_else(unknown)
     }
 
-    fn slot(&self) -> Result<tokio::sync::OwnedSemaphorePermit, Failure> {
-        self.transfers.clone().try_acquire_owned().map_err(|_| {
+    fn acquire_slot(&self) -> Result<tokio::sync::OwnedSemaphorePermit, Failure> {
+        self.transfer_slots.clone().try_acquire_owned().map_err(|_| {
             Failure::new(
                 Reason::Overloaded,
                 "this node has reached its limit of 8 concurrent exports and imports",
@@ -64,35 +69,45 @@ impl Exports {
         })
     }
 
-    fn begin(&self, request: pb::ExportRequest) -> Result<Giver, Failure> {
-        let slot = self.slot()?;
-        Giver::new(self.handler.clone(), self.tagger.clone(), self.lineage()?, request, slot)
+    fn start_export(&self, request: pb::ExportRequest) -> Result<PartitionExporter, Failure> {
+        let slot = self.acquire_slot()?;
+        PartitionExporter::new(
+            self.handler.clone(),
+            self.authenticator.clone(),
+            self.local_lineage()?,
+            request,
+            slot,
+        )
     }
 
-    async fn list(&self, request: pb::ListNamespacesRequest) -> Result<pb::ListNamespacesResponse, Failure> {
-        let _slot = self.slot()?;
-        let partition = give::partition(&self.handler, request.partition)?;
-        self.handler.holds(partition)?;
-        let census = self.handler.count(partition, give::after(&request.after_key)?).await?;
+    async fn count_by_namespace(
+        &self,
+        request: pb::ListNamespacesRequest,
+    ) -> Result<pb::ListNamespacesResponse, Failure> {
+        let _slot = self.acquire_slot()?;
+        let partition = exporter::decode_partition(&self.handler, request.partition)?;
+        self.handler.require_local_partition(partition)?;
+        let counts =
+            self.handler.count_records(partition, exporter::decode_resume_key(&request.after_key)?).await?;
         Ok(pb::ListNamespacesResponse {
-            live_records: census.live.into_iter().collect(),
-            ended_records: census.ended.into_iter().collect(),
-            rest_after_key: census.rest_after.map(|key| Bytes::copy_from_slice(&key.0)).unwrap_or_default(),
+            live_records: counts.live.into_iter().collect(),
+            ended_records: counts.ended.into_iter().collect(),
+            rest_after_key: counts.resume_after.map(|key| Bytes::copy_from_slice(&key.0)).unwrap_or_default(),
         })
     }
 
-    async fn take(
+    async fn run_import(
         &self,
         request: pb::ImportRequest,
         deadline: Deadline,
     ) -> Result<pb::ImportResponse, Failure> {
-        let _slot = self.slot()?;
-        self.handler.take(&self.tagger, self.lineage()?, request, deadline).await
+        let _slot = self.acquire_slot()?;
+        self.handler.import_records(&self.authenticator, self.local_lineage()?, request, deadline).await
     }
 }
 
 #[tonic::async_trait]
-impl ExportService for Exports {
+impl ExportService for ExportServiceImpl {
     type ExportStream = Pin<Box<dyn Stream<Item = Result<pb::ExportChunk, Status>> + Send>>;
 
     async fn export(
@@ -102,15 +117,16 @@ impl ExportService for Exports {
         let caller = self.handler.caller(request.extensions());
         let request = request.into_inner();
         let permit = request.permit(&caller).map_err(Failure::into_status)?;
-        let giver = self.handler.service.execute_transfer(&permit, async { self.begin(request) }).await;
-        let giver = giver.map_err(Failure::into_status)?;
-        let chunks = futures::stream::try_unfold(giver, |mut giver| async move {
-            let chunk = giver.next().await.map_err(Failure::into_status)?;
-            Ok(chunk.map(|chunk| (chunk, giver)))
+        let exporter = self.handler.service.open_stream(&permit, async { self.start_export(request) }).await;
+        let exporter = exporter.map_err(Failure::into_status)?;
+        let chunks = futures::stream::try_unfold(exporter, |mut exporter| async move {
+            let chunk = exporter.next_chunk().await.map_err(Failure::into_status)?;
+            Ok(chunk.map(|chunk| (chunk, exporter)))
         });
-        let until_stopped = while_granted(chunks, permit).take_until(self.stopping.clone().cancelled_owned());
+        let until_stopped =
+            end_when_grant_removed(chunks, permit).take_until(self.stopping.clone().cancelled_owned());
         let spawn = &*self.handler.coordinator.env.spawn;
-        Ok(Response::new(Box::pin(unless_stalled(until_stopped, spawn))))
+        Ok(Response::new(Box::pin(with_stall_timeout(until_stopped, spawn))))
     }
 
     async fn list_namespaces(
@@ -120,8 +136,8 @@ impl ExportService for Exports {
         let caller = self.handler.caller(request.extensions());
         let request = request.into_inner();
         let permit = request.permit(&caller).map_err(Failure::into_status)?;
-        let listed = self.handler.service.execute_transfer(&permit, self.list(request)).await;
-        listed.map(|listed| Response::new(listed.seen_by(&caller))).map_err(Failure::into_status)
+        let listed = self.handler.service.open_stream(&permit, self.count_by_namespace(request)).await;
+        listed.map(|listed| Response::new(listed.filter_for_caller(&caller))).map_err(Failure::into_status)
     }
 
     async fn import(
@@ -131,9 +147,12 @@ impl ExportService for Exports {
         let (metadata, extensions, message) = request.into_parts();
         let caller = self.handler.caller(&extensions);
         let permit = message.permit(&caller).map_err(Failure::into_status)?;
-        let timeout = timeout::timeout(&metadata)?;
-        let taken =
-            self.handler.service.execute(&permit, timeout, |deadline| self.take(message, deadline)).await;
-        taken.map(Response::new).map_err(Failure::into_status)
+        let timeout = timeout::request_timeout(&metadata)?;
+        let result = self
+            .handler
+            .service
+            .execute(&permit, timeout, |deadline| self.run_import(message, deadline))
+            .await;
+        result.map(Response::new).map_err(Failure::into_status)
     }
 }

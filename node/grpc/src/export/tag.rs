@@ -9,26 +9,26 @@ const LINEAGE_CONTEXT: &str = "sojourn 2026-11 cluster lineage v1";
 
 /// Returns the cluster's lineage, an identifier that changes when the cluster is bootstrapped again, even
 /// with the same cluster ID. Returns `None` until the membership is known.
-pub(super) fn lineage(membership: &Membership) -> Option<[u8; 16]> {
+pub(super) fn cluster_lineage(membership: &Membership) -> Option<[u8; 16]> {
     // Replica 1 is the bootstrap node. Its store ID distinguishes one bootstrap from another.
-    let founder = membership.nodes.get(&ReplicaId(1))?;
+    let bootstrap_node = membership.nodes.get(&ReplicaId(1))?;
     let mut hasher = blake3::Hasher::new_derive_key(LINEAGE_CONTEXT);
-    hasher.update(membership.cluster_id.as_bytes()).update(&[0]).update(founder.store_id.as_bytes());
-    Some(half(hasher.finalize().as_bytes()))
+    hasher.update(membership.cluster_id.as_bytes()).update(&[0]).update(bootstrap_node.store_id.as_bytes());
+    Some(truncate_to_16_bytes(hasher.finalize().as_bytes()))
 }
 
 /// Computes the authentication tags of exported records, with a secret that is derived from the cluster key.
-pub(super) struct Tagger {
+pub(super) struct RecordAuthenticator {
     secret: [u8; 32],
     /// Identifies the cluster key, so that an import can detect an export that was made with a different key.
     pub(super) fingerprint: [u8; 16],
 }
 
-impl Tagger {
+impl RecordAuthenticator {
     pub(super) fn new(key_secret: &[u8; 32]) -> Self {
         Self {
             secret: blake3::derive_key(TAG_CONTEXT, key_secret),
-            fingerprint: half(&blake3::derive_key(FINGERPRINT_CONTEXT, key_secret)),
+            fingerprint: truncate_to_16_bytes(&blake3::derive_key(FINGERPRINT_CONTEXT, key_secret)),
         }
     }
 
@@ -41,9 +41,9 @@ impl Tagger {
     }
 }
 
-fn half(whole: &[u8; 32]) -> [u8; 16] {
+fn truncate_to_16_bytes(hash: &[u8; 32]) -> [u8; 16] {
     let mut half = [0; 16];
-    half.copy_from_slice(&whole[..16]);
+    half.copy_from_slice(&hash[..16]);
     half
 }
 
@@ -52,14 +52,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_tag_is_of_the_whole_record_and_of_one_secret() {
-        let tagger = Tagger::new(&[1; 32]);
-        let tag = tagger.tag(&[2; 16], &Key([3; 16]), b"state");
-        assert_ne!(tag, tagger.tag(&[9; 16], &Key([3; 16]), b"state"));
-        assert_ne!(tag, tagger.tag(&[2; 16], &Key([9; 16]), b"state"));
-        assert_ne!(tag, tagger.tag(&[2; 16], &Key([3; 16]), b"other"));
-        let other = Tagger::new(&[9; 32]);
+    fn tag_depends_on_lineage_key_state_and_secret() {
+        let authenticator = RecordAuthenticator::new(&[1; 32]);
+        let tag = authenticator.tag(&[2; 16], &Key([3; 16]), b"state");
+        assert_ne!(tag, authenticator.tag(&[9; 16], &Key([3; 16]), b"state"));
+        assert_ne!(tag, authenticator.tag(&[2; 16], &Key([9; 16]), b"state"));
+        assert_ne!(tag, authenticator.tag(&[2; 16], &Key([3; 16]), b"other"));
+        let other = RecordAuthenticator::new(&[9; 32]);
         assert_ne!(tag, other.tag(&[2; 16], &Key([3; 16]), b"state"));
-        assert_ne!(tagger.fingerprint, other.fingerprint);
+        assert_ne!(authenticator.fingerprint, other.fingerprint);
     }
 }

@@ -3,15 +3,15 @@
 //! This module is pure: it uses no clock, randomness or I/O.
 
 use sojourn_model::session::hlc::from_wall_ms;
-use sojourn_model::session::{Revocation, Root, Session, Stamp};
+use sojourn_model::session::{Revocation, Session, SessionState, Stamp};
 use sojourn_service::coordinator::Denial;
 
 /// Returns a state that, when imported, ends every earlier copy of `session`. Returns `None` if earlier
 /// copies expire without it.
-pub(super) fn tombstone(session: Session, denial: &Denial, now_ms: u64) -> Option<Session> {
+pub(super) fn build_tombstone(session: Session, denial: &Denial, now_ms: u64) -> Option<Session> {
     let reason = match denial {
-        Denial::NamespaceEnded => "namespace_ended",
-        Denial::PrincipalEnded(_) | Denial::Evicted(_) => "principal_ended",
+        Denial::NamespaceRevoked => "namespace_ended",
+        Denial::RevokedByPrincipal(_) | Denial::Evicted(_) => "principal_ended",
         // An expired session may have been used in a partitioned region, so do not turn its expiry into a
         // revocation.
         _ => return Some(session).filter(|session| session.complete && session.may_end_earlier_copies()),
@@ -20,5 +20,8 @@ pub(super) fn tombstone(session: Session, denial: &Denial, now_ms: u64) -> Optio
     // so put a revocation in the session's own record. Keep the generation, so that a later generation of the
     // key wins. The import replaces the origin and the sequence number.
     let stamp = Stamp { hlc: from_wall_ms(now_ms).max(session.birth.created.hlc), ..session.birth.created };
-    Some(Session { root: Root::Revoked(Revocation { stamp, seq: 1, reason: reason.into() }), ..session })
+    Some(Session {
+        root: SessionState::Revoked(Revocation { stamp, seq: 1, reason: reason.into() }),
+        ..session
+    })
 }

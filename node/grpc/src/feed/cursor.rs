@@ -9,16 +9,16 @@
 //! - The version vector of the delivered writes, as a causal token.
 
 use bytes::Bytes;
-use sojourn_model::feed::{Frontier, Progress};
-use sojourn_model::session::varint::{put, take};
-use sojourn_model::session::{Key, Partition, Retired};
+use sojourn_model::feed::{ExpiryFrontier, ReaderProgress};
+use sojourn_model::session::varint::{read_varint, write_varint};
+use sojourn_model::session::{Key, Partition, RetiredOrigins};
 use sojourn_proto::feed::v1 as pb;
 use sojourn_service::coordinator::CausalToken;
 
 use crate::status::{Failure, Reason};
 
-const VERSION: u8 = 1;
-const WITH_RETIRED: u8 = 2;
+const VERSION_BASIC: u8 = 1;
+const VERSION_WITH_RETIRED: u8 = 2;
 
 /// The maximum size of a cursor that is accepted. A cursor with 1,000 origins takes about 8,000 bytes.
 const CURSOR_BYTES_MAX: usize = 16 * 1024;
@@ -27,26 +27,26 @@ const CURSOR_BYTES_MAX: usize = 16 * 1024;
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Cursor {
     /// The writes that have been delivered.
-    pub(super) progress: Progress,
+    pub(super) progress: ReaderProgress,
     /// The point up to which expiries have been delivered.
-    pub(super) expired: Frontier,
+    pub(super) expiry_frontier: ExpiryFrontier,
 }
 
 impl Cursor {
     /// Encodes a feed position as a protobuf cursor.
     pub(super) fn encode(
         partition: Partition,
-        progress: &Progress,
-        expired: Frontier,
+        progress: &ReaderProgress,
+        expiry_frontier: ExpiryFrontier,
     ) -> pb::PartitionCursor {
         // Version 2 is needed only when there are retired origins to encode.
         let has_retired = !progress.retired().is_empty();
-        let mut cursor = vec![if has_retired { WITH_RETIRED } else { VERSION }];
-        put(&mut cursor, expired.ms);
-        cursor.extend_from_slice(&expired.key.0);
+        let mut cursor = vec![if has_retired { VERSION_WITH_RETIRED } else { VERSION_BASIC }];
+        write_varint(&mut cursor, expiry_frontier.ms);
+        cursor.extend_from_slice(&expiry_frontier.key.0);
         if has_retired {
             let floors = CausalToken::encode(partition, &progress.retired().to_vector());
-            put(&mut cursor, floors.len() as u64);
+            write_varint(&mut cursor, floors.len() as u64);
             cursor.extend_from_slice(&floors);
         }
         cursor.extend_from_slice(&CausalToken::encode(partition, progress.vector()));
@@ -58,7 +58,7 @@ impl Cursor {
     /// # Errors
     /// Fails with [`Reason::MalformedCursor`] unless `encode` produced the cursor for this partition.
     pub(super) fn decode(partition: Partition, cursor: &[u8]) -> Result<Self, Failure> {
-        read(partition, cursor).ok_or_else(|| {
+        parse_cursor(partition, cursor).ok_or_else(|| {
             let message =
                 format!("the cursor is not a valid change feed cursor for partition {}", partition.0);
             let failure = Failure::new(Reason::MalformedCursor, message).with("field", "cursors");
@@ -67,25 +67,25 @@ impl Cursor {
     }
 }
 
-fn read(partition: Partition, cursor: &[u8]) -> Option<Cursor> {
+fn parse_cursor(partition: Partition, cursor: &[u8]) -> Option<Cursor> {
     if cursor.len() > CURSOR_BYTES_MAX {
         return None;
     }
     let (version, mut rest) = cursor.split_first()?;
-    let ms = take(&mut rest).ok()?;
+    let ms = read_varint(&mut rest).ok()?;
     let (key, mut rest) = rest.split_first_chunk::<16>()?;
     let vector = |token| Some(CausalToken::decode(token).ok().filter(|it| it.partition == partition)?.vector);
     let retired = match *version {
-        VERSION => Retired::default(),
-        WITH_RETIRED => {
-            let length = usize::try_from(take(&mut rest).ok()?).ok()?;
-            Retired::from_vector(&vector(rest.split_off(..length)?)?)
+        VERSION_BASIC => RetiredOrigins::default(),
+        VERSION_WITH_RETIRED => {
+            let length = usize::try_from(read_varint(&mut rest).ok()?).ok()?;
+            RetiredOrigins::from_vector(&vector(rest.split_off(..length)?)?)
         }
         _ => return None,
     };
     Some(Cursor {
-        progress: Progress::after(vector(rest)?, retired),
-        expired: Frontier { ms, key: Key(*key) },
+        progress: ReaderProgress::starting_after(vector(rest)?, retired),
+        expiry_frontier: ExpiryFrontier { ms, key: Key(*key) },
     })
 }
 
@@ -96,22 +96,25 @@ mod tests {
 
     use super::*;
 
-    fn example(seqs: &[u64], ms: u64) -> Cursor {
+    fn sample_cursor(seqs: &[u64], ms: u64) -> Cursor {
         let mut vector = VersionVector::new();
         for (number, seq) in seqs.iter().enumerate() {
             let origin = Origin { replica: ReplicaId(number as u16 + 1), incarnation: 7 };
             vector.dots.insert(origin, *seq);
         }
-        let retired = Retired::default().extended(&vector, |origin| origin.replica.0 % 4 == 0);
+        let retired = RetiredOrigins::default().with_retired(&vector, |origin| origin.replica.0 % 4 == 0);
         vector.dots.retain(|origin, _| !retired.contains(*origin));
-        Cursor { progress: Progress::after(vector, retired), expired: Frontier { ms, key: Key([9; 16]) } }
+        Cursor {
+            progress: ReaderProgress::starting_after(vector, retired),
+            expiry_frontier: ExpiryFrontier { ms, key: Key([9; 16]) },
+        }
     }
 
     proptest! {
         #[test]
         fn cursors_round_trip(number: u16, ms: u64, seqs in proptest::collection::vec(1u64.., 0..9)) {
-            let (partition, cursor) = (Partition(number), example(&seqs, ms));
-            let sent = Cursor::encode(partition, &cursor.progress, cursor.expired);
+            let (partition, cursor) = (Partition(number), sample_cursor(&seqs, ms));
+            let sent = Cursor::encode(partition, &cursor.progress, cursor.expiry_frontier);
             prop_assert_eq!(sent.partition, u32::from(number));
             prop_assert_eq!(Cursor::decode(partition, &sent.cursor).unwrap(), cursor);
             let foreign = Cursor::decode(Partition(number ^ 1), &sent.cursor);
@@ -119,14 +122,14 @@ mod tests {
         }
 
         #[test]
-        fn arbitrary_bytes_never_panic(number: u16, bytes: Vec<u8>) {
+        fn fuzz_arbitrary_bytes_never_panic(number: u16, bytes: Vec<u8>) {
             let _ = Cursor::decode(Partition(number), &bytes);
         }
 
         #[test]
-        fn a_cut_or_longer_cursor_is_refused(seqs in proptest::collection::vec(1u64.., 0..9), cut in 0usize..60) {
-            let cursor = example(&seqs, 5);
-            let mut sent = Cursor::encode(Partition(3), &cursor.progress, cursor.expired).cursor.to_vec();
+        fn rejects_truncated_or_padded_cursor(seqs in proptest::collection::vec(1u64.., 0..9), cut in 0usize..60) {
+            let cursor = sample_cursor(&seqs, 5);
+            let mut sent = Cursor::encode(Partition(3), &cursor.progress, cursor.expiry_frontier).cursor.to_vec();
             let cut = cut.min(sent.len() - 1);
             prop_assert!(Cursor::decode(Partition(3), &sent[..cut]).is_err());
             sent.push(0);
@@ -135,10 +138,10 @@ mod tests {
     }
 
     #[test]
-    fn a_cursor_beyond_the_limit_is_refused() {
+    fn rejects_oversized_cursor() {
         let seqs = vec![u64::MAX; 2_000];
-        let cursor = example(&seqs, 5);
-        let sent = Cursor::encode(Partition(3), &cursor.progress, cursor.expired).cursor;
+        let cursor = sample_cursor(&seqs, 5);
+        let sent = Cursor::encode(Partition(3), &cursor.progress, cursor.expiry_frontier).cursor;
         assert!(sent.len() > CURSOR_BYTES_MAX && Cursor::decode(Partition(3), &sent).is_err());
     }
 }

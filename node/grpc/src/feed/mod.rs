@@ -4,9 +4,9 @@
 //! buffer memory on the node, and catches up from the log for as long as the log retains its entries.
 
 mod cursor;
+mod events;
 mod expiries;
 mod request;
-mod telling;
 mod watcher;
 
 use std::pin::Pin;
@@ -21,30 +21,30 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
 
 use self::watcher::Watcher;
-use super::access::{RequiresGrant, while_granted};
+use super::access::{RequiresGrant, end_when_grant_removed};
 use super::handler::Handler;
 use super::keep_alive::keep_alive;
-use super::stalled::unless_stalled;
+use super::stalled::with_stall_timeout;
 use super::status::{Failure, Reason};
 
 /// The implementation of the gRPC `FeedService`.
-pub(super) struct Feeds {
+pub(super) struct FeedServiceImpl {
     handler: Arc<Handler>,
     stopping: CancellationToken,
-    watches: Arc<Semaphore>,
+    watch_slots: Arc<Semaphore>,
 }
 
-impl Feeds {
+impl FeedServiceImpl {
     /// Creates the service. Feed streams end when `stopping` is canceled.
     #[must_use]
     pub(super) fn new(handler: Arc<Handler>, stopping: CancellationToken) -> Self {
-        let watches = Arc::new(Semaphore::new(handler.coordinator.config.feed_watches_max));
-        Self { handler, stopping, watches }
+        let watch_slots = Arc::new(Semaphore::new(handler.coordinator.config.feed_watches_max));
+        Self { handler, stopping, watch_slots }
     }
 
-    async fn begin(&self, permit: &Permit<'_>, request: pb::WatchRequest) -> Result<Watcher, Failure> {
-        let watch = request::read(permit, request, &self.handler).await?;
-        let slot = self.watches.clone().try_acquire_owned().map_err(|_| {
+    async fn start_watch(&self, permit: &Permit<'_>, request: pb::WatchRequest) -> Result<Watcher, Failure> {
+        let watch = request::decode_watch_request(permit, request, &self.handler).await?;
+        let slot = self.watch_slots.clone().try_acquire_owned().map_err(|_| {
             let message = "this node has too many open change feed streams (api.feed_watches_max)";
             Failure::new(Reason::Overloaded, message)
         })?;
@@ -53,23 +53,23 @@ impl Feeds {
 }
 
 #[tonic::async_trait]
-impl FeedService for Feeds {
+impl FeedService for FeedServiceImpl {
     type WatchStream = Pin<Box<dyn Stream<Item = Result<pb::WatchEvents, Status>> + Send>>;
 
     async fn watch(&self, request: Request<pb::WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {
         let caller = self.handler.caller(request.extensions());
         let request = request.into_inner();
         let permit = request.permit(&caller).map_err(Failure::into_status)?;
-        let watcher = self.handler.service.execute_transfer(&permit, self.begin(&permit, request)).await;
+        let watcher = self.handler.service.open_stream(&permit, self.start_watch(&permit, request)).await;
         let watcher = watcher.map_err(Failure::into_status)?;
         let messages = futures::stream::try_unfold(watcher, |mut watcher| async move {
-            let message = watcher.next().await.map_err(Failure::into_status)?;
+            let message = watcher.next_message().await.map_err(Failure::into_status)?;
             Ok(Some((message, watcher)))
         });
         let messages = keep_alive(messages, || Ok(pb::WatchEvents::default()));
         let until_stopped =
-            while_granted(messages, permit).take_until(self.stopping.clone().cancelled_owned());
+            end_when_grant_removed(messages, permit).take_until(self.stopping.clone().cancelled_owned());
         let spawn = &*self.handler.coordinator.env.spawn;
-        Ok(Response::new(Box::pin(unless_stalled(until_stopped, spawn))))
+        Ok(Response::new(Box::pin(with_stall_timeout(until_stopped, spawn))))
     }
 }

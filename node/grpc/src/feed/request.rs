@@ -13,67 +13,80 @@ use crate::handler::Handler;
 use crate::status::{Failure, Reason};
 
 /// Selects the events that a feed stream delivers, and how much detail they contain.
-pub(super) struct Filter {
+pub(super) struct EventFilter {
     pub(super) namespace: String,
     /// The principal whose sessions are watched. An empty string matches all principals.
     pub(super) principal: String,
     /// The key of the only session to watch, or `None` to watch all sessions.
     pub(super) key: Option<Key>,
     pub(super) include_values: bool,
-    pub(super) final_state: bool,
+    pub(super) include_final_state: bool,
     pub(super) revocations_only: bool,
 }
 
 /// A validated `Watch` request.
-pub(super) struct Watch {
-    pub(super) filter: Filter,
+pub(super) struct WatchSpec {
+    pub(super) filter: EventFilter,
     /// The partitions to watch, each with the cursor to resume from. `None` starts at the current position.
     pub(super) partitions: BTreeMap<Partition, Option<Cursor>>,
 }
 
 /// Validates a `Watch` request, and resolves the partitions that it covers.
-pub(super) async fn read(
+pub(super) async fn decode_watch_request(
     permit: &Permit<'_>,
     request: pb::WatchRequest,
     handler: &Handler,
-) -> Result<Watch, Failure> {
+) -> Result<WatchSpec, Failure> {
     check_namespace(&request.namespace)?;
     if !request.principal.is_empty() {
         check_principal(&request.principal)?;
     }
     let target = match request.session_id.as_str() {
         "" => None,
-        id => handler.service.find(permit, id).await?.first().copied(),
+        id => handler.service.find_targets(permit, id).await?.first().copied(),
     };
-    let mut partitions = asked(&request.partitions, handler)?;
+    let mut partitions = requested_partitions(&request.partitions, handler)?;
     if let Some(target) = target {
         // Watch the global partition too, because it contains the global logouts that can end this session.
-        let own = [target.partition, Partition::global(handler.coordinator.partition_count)];
-        partitions = own.map(|partition| (partition, None)).into();
+        let session_partitions = [target.partition, Partition::global(handler.coordinator.partition_count)];
+        partitions = session_partitions.map(|partition| (partition, None)).into();
     }
-    if let Some(elsewhere) =
-        partitions.keys().find(|partition| !handler.coordinator.router.is_here(**partition))
+    if let Some(remote_partition) =
+        partitions.keys().find(|partition| !handler.coordinator.router.serves_partition(**partition))
     {
-        return Err(moved(*elsewhere));
+        return Err(partition_moved_error(*remote_partition));
     }
     for pb::PartitionCursor { partition, cursor } in &request.cursors {
-        let partition = number("cursors", *partition, handler)?;
-        let read = Cursor::decode(partition, cursor)?;
-        if let Some(place) = partitions.get_mut(&partition) {
-            *place = Some(read);
+        let partition = decode_partition("cursors", *partition, handler)?;
+        let decoded = Cursor::decode(partition, cursor)?;
+        if let Some(position) = partitions.get_mut(&partition) {
+            *position = Some(decoded);
         }
     }
-    let pb::WatchRequest { namespace, principal, include_values, final_state, revocations_only, .. } =
-        request;
+    let pb::WatchRequest {
+        namespace,
+        principal,
+        include_values,
+        final_state: include_final_state,
+        revocations_only,
+        ..
+    } = request;
     let key = target.map(|target| target.key);
-    Ok(Watch {
-        filter: Filter { namespace, principal, key, include_values, final_state, revocations_only },
+    Ok(WatchSpec {
+        filter: EventFilter {
+            namespace,
+            principal,
+            key,
+            include_values,
+            include_final_state,
+            revocations_only,
+        },
         partitions,
     })
 }
 
 /// Builds the `PARTITION_MOVED` error for a partition that this node does not store.
-pub(super) fn moved(partition: Partition) -> Failure {
+pub(super) fn partition_moved_error(partition: Partition) -> Failure {
     let message = format!(
         "this node is not a replica of partition {}; use the cluster layout to find one",
         partition.0
@@ -81,19 +94,26 @@ pub(super) fn moved(partition: Partition) -> Failure {
     Failure::new(Reason::PartitionMoved, message).with("partition", partition.0)
 }
 
-fn asked(numbers: &[u32], handler: &Handler) -> Result<BTreeMap<Partition, Option<Cursor>>, Failure> {
+fn requested_partitions(
+    numbers: &[u32],
+    handler: &Handler,
+) -> Result<BTreeMap<Partition, Option<Cursor>>, Failure> {
     if numbers.is_empty() {
         let all = (0..=handler.coordinator.partition_count).filter_map(|number| u16::try_from(number).ok());
-        let held = all.map(Partition).filter(|partition| handler.coordinator.router.is_here(*partition));
-        return Ok(held.map(|partition| (partition, None)).collect());
+        let local_partitions =
+            all.map(Partition).filter(|partition| handler.coordinator.router.serves_partition(*partition));
+        return Ok(local_partitions.map(|partition| (partition, None)).collect());
     }
-    let one = |asked: &u32| Ok((number("partitions", *asked, handler)?, None));
-    numbers.iter().map(one).collect()
+    let to_entry = |asked: &u32| Ok((decode_partition("partitions", *asked, handler)?, None));
+    numbers.iter().map(to_entry).collect()
 }
 
-fn number(field: &str, number: u32, handler: &Handler) -> Result<Partition, Failure> {
-    let known = u16::try_from(number).ok().filter(|_| number <= handler.coordinator.partition_count);
-    known.map(Partition).ok_or_else(|| {
-        Failure::field(field, &format!("limited to partitions 0 to {}", handler.coordinator.partition_count))
+fn decode_partition(field: &str, number: u32, handler: &Handler) -> Result<Partition, Failure> {
+    let in_range = u16::try_from(number).ok().filter(|_| number <= handler.coordinator.partition_count);
+    in_range.map(Partition).ok_or_else(|| {
+        Failure::invalid_field(
+            field,
+            &format!("limited to partitions 0 to {}", handler.coordinator.partition_count),
+        )
     })
 }

@@ -6,13 +6,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sojourn_base::security::NodeTls;
-use sojourn_base::telemetry::{BOUNDS_US, DiscardRule, Observed};
+use sojourn_base::telemetry::{BOUNDS_US, DiscardRule, HistogramSnapshot};
 use sojourn_membership::Membership;
 use sojourn_replication::PeerState;
 use sojourn_storage::engine::EngineStats;
 use sojourn_storage::store::Store;
 
-use self::page::{Buckets, Labels, Page};
+use self::page::{HistogramData, Labels, MetricsPage};
 use super::handler::Handler;
 
 /// Collects the Prometheus metrics of a running node.
@@ -29,98 +29,102 @@ impl Metrics {
     /// # Errors
     /// Fails if the metrics cannot be encoded.
     pub async fn text(&self) -> Result<String, std::fmt::Error> {
-        let mut page = Page::default();
+        let mut page = MetricsPage::default();
         let membership = self.handler.coordinator.router.membership();
-        self.calls(&mut page);
-        self.redis(&mut page);
+        self.add_request_metrics(&mut page);
+        self.add_redis_metrics(&mut page);
         let stats = self.handler.coordinator.engine.stats();
-        self.sessions(&mut page, &stats).await;
-        self.storage(&mut page, &stats).await;
-        self.replication(&mut page, &membership);
-        self.node(&mut page, &membership);
-        page.text()
+        self.add_session_metrics(&mut page, &stats).await;
+        self.add_storage_metrics(&mut page, &stats).await;
+        self.add_replication_metrics(&mut page, &membership);
+        self.add_node_metrics(&mut page, &membership);
+        page.render()
     }
 
-    fn calls(&self, page: &mut Page) {
+    fn add_request_metrics(&self, page: &mut MetricsPage) {
         let counters = &self.handler.coordinator.counters;
         page.histograms(
             "sojourn_call_duration_seconds",
             "Latency of session requests on this node, by method and outcome",
-            counters.durations().observed().into_iter().map(histogram).collect(),
+            counters.durations().snapshots().into_iter().map(latency_histogram).collect(),
         );
         page.counters(
             "sojourn_call_errors",
             "Requests that were rejected or failed, by reason",
-            labelled("reason", counters.errors()),
+            labeled_samples("reason", counters.errors()),
         );
         page.counter(
             "sojourn_id_replays",
             "Attempts to use a session ID that was replaced by a rotation",
-            float(counters.replays()),
+            count_to_f64(counters.replays()),
         );
     }
 
-    fn redis(&self, page: &mut Page) {
+    fn add_redis_metrics(&self, page: &mut MetricsPage) {
         let counters = &self.handler.coordinator.counters;
         let redis = counters.redis();
         page.counters(
             "sojourn_redis_commands",
             "Redis commands received, by command",
-            labelled("command", redis.commands().map(|count| (count.name, count.calls))),
+            labeled_samples("command", redis.commands().map(|count| (count.name, count.calls))),
         );
         page.counters(
             "sojourn_redis_command_errors",
             "Redis commands that returned an error, by command",
-            labelled("command", redis.commands().map(|count| (count.name, count.errors))),
+            labeled_samples("command", redis.commands().map(|count| (count.name, count.errors))),
         );
         page.counters(
             "sojourn_redis_discarded_writes",
             "Redis writes that were acknowledged and discarded because of a logout, by rule",
-            labelled("rule", DiscardRule::ALL.map(|rule| (rule.name(), redis.discarded(rule)))),
+            labeled_samples("rule", DiscardRule::ALL.map(|rule| (rule.name(), redis.discarded(rule)))),
         );
         page.counter(
             "sojourn_redis_late_writes",
             "Discarded Redis writes, summed over all rules",
-            float(counters.late_writes()),
+            count_to_f64(counters.discarded_stale_writes()),
         );
         let connections = redis.connections();
-        page.gauge("sojourn_redis_connections", "Open Redis client connections", float(connections.open));
+        page.gauge(
+            "sojourn_redis_connections",
+            "Open Redis client connections",
+            count_to_f64(connections.open),
+        );
         page.counter(
             "sojourn_redis_accepted_connections",
             "Redis connections accepted",
-            float(connections.accepted),
+            count_to_f64(connections.accepted),
         );
         page.counter(
             "sojourn_redis_rejected_connections",
             "Redis connections rejected because of redis.connections_max",
-            float(connections.rejected),
+            count_to_f64(connections.rejected),
         );
     }
 
-    async fn sessions(&self, page: &mut Page, stats: &EngineStats) {
+    async fn add_session_metrics(&self, page: &mut MetricsPage, stats: &EngineStats) {
         // If the sessions cannot be counted, report 0 instead of failing the scrape. The next scrape tries
         // again.
-        let live = self.handler.live_sessions().await.unwrap_or_default();
-        page.gauge("sojourn_live_sessions", "Live sessions stored on this node", float(live));
+        let live = self.handler.estimate_live_sessions().await.unwrap_or_default();
+        page.gauge("sojourn_live_sessions", "Live sessions stored on this node", count_to_f64(live));
         page.gauge(
             "sojourn_records",
             "Records stored on this node, including ended sessions, principals and policies",
-            float(stats.records),
+            count_to_f64(stats.records),
         );
         let ended = [("idle", stats.lapsed_sessions), ("absolute", stats.expired_sessions)];
         page.counters(
             "sojourn_expired_sessions",
             "Expired sessions, by timeout type; one replica counts an idle expiry, every replica an absolute \
              expiry",
-            labelled("timeout", ended),
+            labeled_samples("timeout", ended),
         );
     }
 
-    async fn storage(&self, page: &mut Page, stats: &EngineStats) {
-        page.gauge("sojourn_cache_bytes", "Memory used by cached records", float(stats.cache_bytes));
-        let allowed = self.handler.coordinator.engine.config().cache_bytes_max() as u64;
-        page.gauge("sojourn_cache_limit_bytes", "Memory limit for cached records", float(allowed));
-        page.counter("sojourn_cache_misses", "Records read from disk", float(stats.disk_reads));
+    async fn add_storage_metrics(&self, page: &mut MetricsPage, stats: &EngineStats) {
+        page.gauge("sojourn_cache_bytes", "Memory used by cached records", count_to_f64(stats.cache_bytes));
+        let cache_limit = self.handler.coordinator.engine.config().cache_bytes_max() as u64;
+        page.gauge("sojourn_cache_limit_bytes", "Memory limit for cached records", count_to_f64(cache_limit));
+        page.counter("sojourn_cache_misses", "Records read from disk", count_to_f64(stats.disk_reads));
         let queues = [
             ("checkpoint", stats.dirty_bytes),
             ("log", stats.log_pending_bytes),
@@ -130,37 +134,41 @@ impl Metrics {
             "sojourn_queue_bytes",
             "Memory used by queued writes, by queue: awaiting a checkpoint, awaiting the log write, or \
              future-dated",
-            labelled("queue", queues),
+            labeled_samples("queue", queues),
         );
-        page.gauge("sojourn_log_bytes", "Size of the replication log on disk", float(stats.log_disk_bytes));
-        let (disk_bytes, free_bytes) = self.handler.disk_bytes(&self.store).await;
-        page.gauge("sojourn_disk_bytes", "Disk space used by this node", float(disk_bytes));
+        page.gauge(
+            "sojourn_log_bytes",
+            "Size of the replication log on disk",
+            count_to_f64(stats.log_disk_bytes),
+        );
+        let (disk_bytes, free_bytes) = self.handler.disk_usage(&self.store).await;
+        page.gauge("sojourn_disk_bytes", "Disk space used by this node", count_to_f64(disk_bytes));
         if let Some(free_bytes) = free_bytes {
             page.gauge(
                 "sojourn_disk_free_bytes",
                 "Free space on the data directory's file system",
-                float(free_bytes),
+                count_to_f64(free_bytes),
             );
         }
         page.counter(
             "sojourn_compactions",
             "Database compactions, which reclaim disk space",
-            float(self.store.compactions()),
+            count_to_f64(self.store.compactions()),
         );
         page.gauge(
             "sojourn_disk_writable",
             "1 if the disk accepts writes, otherwise 0",
-            flag(self.handler.coordinator.engine.health().is_ok()),
+            bool_to_f64(self.handler.coordinator.engine.health().is_ok()),
         );
         page.counter(
             "sojourn_corrupt_records",
             "Corrupt records found on disk",
-            float(stats.corrupt_records),
+            count_to_f64(stats.corrupt_records),
         );
         page.counter(
             "sojourn_throttled_writes",
             "Writes delayed by backpressure because a replica in this region had too large a backlog",
-            float(stats.throttled_writes),
+            count_to_f64(stats.throttled_writes),
         );
     }
 
@@ -170,10 +178,10 @@ impl Metrics {
         self.handler.replication.lag()
     }
 
-    fn replication(&self, page: &mut Page, membership: &Membership) {
+    fn add_replication_metrics(&self, page: &mut MetricsPage, membership: &Membership) {
         let replication = &self.handler.replication;
         let peers = replication.peers();
-        let each = |value: fn(&PeerState) -> f64| -> Vec<(Labels, f64)> {
+        let per_peer = |value: fn(&PeerState) -> f64| -> Vec<(Labels, f64)> {
             let named = peers.iter().filter_map(|peer| Some((peer, membership.nodes.get(&peer.replica)?)));
             named
                 .map(|(peer, node)| {
@@ -184,33 +192,33 @@ impl Metrics {
         page.gauges(
             "sojourn_peer_connected",
             "1 if the replication link to the peer is up, otherwise 0",
-            each(|peer| flag(peer.connected)),
+            per_peer(|peer| bool_to_f64(peer.connected)),
         );
         page.gauges(
             "sojourn_peer_lag_seconds",
             "Replication lag: age of the oldest write that the peer has not acknowledged",
-            each(|peer| float(peer.lag_ms) / 1e3),
+            per_peer(|peer| count_to_f64(peer.lag_ms) / 1e3),
         );
         page.gauges(
             "sojourn_peer_buffered_bytes",
             "Size of the writes that are queued for the peer or in flight to it",
-            each(|peer| float(peer.buffered_bytes)),
+            per_peer(|peer| count_to_f64(peer.buffered_bytes)),
         );
         page.gauges(
             "sojourn_peer_round_trip_seconds",
             "Most recently measured round-trip time to the peer",
-            each(|peer| float(peer.round_trip_us.unwrap_or_default()) / 1e6),
+            per_peer(|peer| count_to_f64(peer.round_trip_us.unwrap_or_default()) / 1e6),
         );
         page.gauges(
             "sojourn_revocations_age_seconds",
             "Revocation lag: logouts in the region within this time may be missing on this node; +Inf if \
              unknown",
-            self.handler.revocations_ages().into_iter().map(age).collect(),
+            self.handler.revocation_lag_by_region().into_iter().map(revocation_lag_sample).collect(),
         );
         page.gauge(
             "sojourn_started_from_old_snapshot",
             "1 if this node started from an older disk state than its peers last saw, otherwise 0",
-            f64::from(self.handler.coordinator.engine.rollbacks().borrow().is_some()),
+            f64::from(self.handler.coordinator.engine.subscribe_rollbacks().borrow().is_some()),
         );
         page.gauge(
             "sojourn_catch_up_lag_seconds",
@@ -221,26 +229,27 @@ impl Metrics {
         page.gauge(
             "sojourn_differing_partitions",
             "Partitions whose records differ from another replica's even though the version vectors match",
-            float(replication.differing_partitions() as u64),
+            count_to_f64(replication.differing_partitions() as u64),
         );
         let sent = replication.sent_bytes();
         let sent = [("writes", sent.writes()), ("gossip", sent.gossip()), ("repair", sent.repair())];
         page.counters(
             "sojourn_sent_bytes",
             "Bytes sent to other nodes before TLS, by purpose: writes, gossip, or repair with whole records",
-            labelled("purpose", sent),
+            labeled_samples("purpose", sent),
         );
         page.counter(
             "sojourn_wan_sent_bytes",
             "Bytes sent to nodes in other regions before TLS",
-            float(replication.wan_sent_bytes_total()),
+            count_to_f64(replication.wan_sent_bytes_total()),
         );
     }
 
-    fn node(&self, page: &mut Page, membership: &Membership) {
-        let (handler, own) = (&self.handler, self.handler.coordinator.router.own());
+    fn add_node_metrics(&self, page: &mut MetricsPage, membership: &Membership) {
+        let handler = &self.handler;
+        let local_id = self.handler.coordinator.router.local_replica();
         let version = ("version", env!("CARGO_PKG_VERSION").to_owned());
-        let info = membership.nodes.get(&own).map(|node| {
+        let info = membership.nodes.get(&local_id).map(|node| {
             (vec![("node", node.name.clone()), ("node_region", node.region.clone()), version], 1.0)
         });
         page.gauges(
@@ -251,7 +260,7 @@ impl Metrics {
         page.gauge(
             "sojourn_ready",
             "1 if this node is ready to serve traffic, otherwise 0",
-            flag(handler.coordinator.readiness.is_ready() && handler.coordinator.engine.is_current()),
+            bool_to_f64(handler.coordinator.readiness.is_ready() && handler.coordinator.engine.is_current()),
         );
         page.gauge(
             "sojourn_clock_offset_seconds",
@@ -261,54 +270,54 @@ impl Metrics {
         page.gauge(
             "sojourn_certificate_expiry_timestamp_seconds",
             "Expiry time of this node's certificate, as a Unix timestamp",
-            float(self.tls.expires_at_ms()) / 1e3,
+            count_to_f64(self.tls.expires_at_ms()) / 1e3,
         );
         page.gauge(
             "sojourn_raft_leader",
             "1 if this node is the Raft leader, otherwise 0",
-            flag(membership.leader == Some(own)),
+            bool_to_f64(membership.leader == Some(local_id)),
         );
-        page.gauge("sojourn_raft_term", "Current Raft term", float(membership.term));
+        page.gauge("sojourn_raft_term", "Current Raft term", count_to_f64(membership.term));
         page.gauge(
             "sojourn_layout_version",
             "Version of the partition layout that this node is using",
-            float(membership.layout.version),
+            count_to_f64(membership.layout.version),
         );
         page.gauge("sojourn_cores", "CPU cores available to the process", f64::from(self.handler.cores));
         page.counter(
             "sojourn_cpu_seconds",
             "CPU time used by the process",
-            float(handler.coordinator.env.clock.cpu_us()) / 1e6,
+            count_to_f64(handler.coordinator.env.clock.cpu_us()) / 1e6,
         );
     }
 }
 
 /// Converts a region's revocation lag to a sample in seconds. An unknown lag is reported as infinity.
-fn age((region, age): (String, Option<Duration>)) -> (Labels, f64) {
+fn revocation_lag_sample((region, age): (String, Option<Duration>)) -> (Labels, f64) {
     (vec![("region", region)], age.map_or(f64::INFINITY, |age| age.as_secs_f64()))
 }
 
-fn histogram(observed: Observed) -> (Labels, Buckets) {
-    let Observed { method, succeeded, counts, sum_us } = observed;
+fn latency_histogram(observed: HistogramSnapshot) -> (Labels, HistogramData) {
+    let HistogramSnapshot { method, succeeded, counts, sum_us } = observed;
     let outcome = if succeeded { "success" } else { "error" };
-    let bounds = BOUNDS_US.into_iter().map(|bound_us| float(bound_us) / 1e6).chain([f64::MAX]);
-    let buckets = Buckets { sum: float(sum_us) / 1e6, counts: bounds.zip(counts).collect() };
+    let bounds = BOUNDS_US.into_iter().map(|bound_us| count_to_f64(bound_us) / 1e6).chain([f64::MAX]);
+    let buckets = HistogramData { sum: count_to_f64(sum_us) / 1e6, counts: bounds.zip(counts).collect() };
     (vec![("method", method.to_owned()), ("outcome", outcome.to_owned())], buckets)
 }
 
 /// Converts `(label value, count)` pairs to samples that have the single label `label`.
-fn labelled<Value: Into<String>>(
+fn labeled_samples<Value: Into<String>>(
     label: &'static str,
     counts: impl IntoIterator<Item = (Value, u64)>,
 ) -> Vec<(Labels, f64)> {
-    counts.into_iter().map(|(value, count)| (vec![(label, value.into())], float(count))).collect()
+    counts.into_iter().map(|(value, count)| (vec![(label, value.into())], count_to_f64(count))).collect()
 }
 
-fn flag(is_so: bool) -> f64 {
-    if is_so { 1.0 } else { 0.0 }
+fn bool_to_f64(condition: bool) -> f64 {
+    if condition { 1.0 } else { 0.0 }
 }
 
 /// Converts a count to the floating-point type that Prometheus uses for all values.
-fn float(count: u64) -> f64 {
+fn count_to_f64(count: u64) -> f64 {
     count as f64
 }

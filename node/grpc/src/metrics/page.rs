@@ -15,7 +15,7 @@ pub(super) type Labels = Vec<(&'static str, String)>;
 
 /// A histogram's sum, and each bucket's upper bound and count. The counts are not cumulative.
 #[derive(Clone, Debug)]
-pub(super) struct Buckets {
+pub(super) struct HistogramData {
     pub(super) sum: f64,
     pub(super) counts: Vec<(f64, u64)>,
 }
@@ -25,7 +25,7 @@ enum Samples {
     /// Monotonic counters. The encoder appends `_total` to their name.
     Counters(Vec<(Labels, f64)>),
     Gauges(Vec<(Labels, f64)>),
-    Histograms(Vec<(Labels, Buckets)>),
+    Histograms(Vec<(Labels, HistogramData)>),
 }
 
 #[derive(Debug)]
@@ -37,11 +37,11 @@ struct Metric {
 
 /// The metrics that were collected for one scrape.
 #[derive(Debug, Default)]
-pub(super) struct Page {
+pub(super) struct MetricsPage {
     metrics: Vec<Metric>,
 }
 
-impl Page {
+impl MetricsPage {
     /// Adds a counter without labels. `name` must not include the `_total` suffix.
     pub(super) fn counter(&mut self, name: &'static str, help: &'static str, value: f64) {
         self.counters(name, help, vec![(Labels::new(), value)]);
@@ -67,13 +67,13 @@ impl Page {
         &mut self,
         name: &'static str,
         help: &'static str,
-        values: Vec<(Labels, Buckets)>,
+        values: Vec<(Labels, HistogramData)>,
     ) {
         self.metrics.push(Metric { name, help, samples: Samples::Histograms(values) });
     }
 
     /// Renders the metrics in the OpenMetrics text format.
-    pub(super) fn text(self) -> Result<String, fmt::Error> {
+    pub(super) fn render(self) -> Result<String, fmt::Error> {
         let mut registry = Registry::default();
         registry.register_collector(Box::new(self));
         let mut text = String::new();
@@ -82,7 +82,7 @@ impl Page {
     }
 }
 
-impl Collector for Page {
+impl Collector for MetricsPage {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         for Metric { name, help, samples } in &self.metrics {
             let kind = match samples {
@@ -91,34 +91,36 @@ impl Collector for Page {
                 Samples::Histograms(_) => MetricType::Histogram,
             };
             // The encoder appends a period to the help text.
-            let described = encoder.encode_descriptor(name, help, None, kind)?;
+            let metric_encoder = encoder.encode_descriptor(name, help, None, kind)?;
             match samples {
                 Samples::Counters(values) => {
-                    encode_all(described, values, |value| ConstCounter::new(*value))?
+                    encode_samples(metric_encoder, values, |value| ConstCounter::new(*value))?
                 }
-                Samples::Gauges(values) => encode_all(described, values, |value| ConstGauge::new(*value))?,
-                Samples::Histograms(values) => encode_all(described, values, Buckets::clone)?,
+                Samples::Gauges(values) => {
+                    encode_samples(metric_encoder, values, |value| ConstGauge::new(*value))?
+                }
+                Samples::Histograms(values) => encode_samples(metric_encoder, values, HistogramData::clone)?,
             }
         }
         Ok(())
     }
 }
 
-fn encode_all<Value, Encoded: EncodeMetric>(
+fn encode_samples<Value, Encoded: EncodeMetric>(
     mut encoder: MetricEncoder<'_>,
     samples: &[(Labels, Value)],
-    encoded: impl Fn(&Value) -> Encoded,
+    to_metric: impl Fn(&Value) -> Encoded,
 ) -> fmt::Result {
     for (labels, value) in samples {
         if labels.is_empty() {
-            return encoded(value).encode(encoder);
+            return to_metric(value).encode(encoder);
         }
-        encoded(value).encode(encoder.encode_family(labels)?)?;
+        to_metric(value).encode(encoder.encode_family(labels)?)?;
     }
     Ok(())
 }
 
-impl EncodeMetric for Buckets {
+impl EncodeMetric for HistogramData {
     fn encode(&self, mut encoder: MetricEncoder<'_>) -> fmt::Result {
         let count = self.counts.iter().map(|(_, count)| count).sum();
         encoder.encode_histogram::<Labels>(self.sum, count, &self.counts, None)

@@ -9,33 +9,33 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use prost::Message;
 use prost::encoding::{WireType, encode_varint, encoded_len_varint, message};
-use sojourn_model::session::view::Entry;
+use sojourn_model::session::view::ContentEntry;
 use sojourn_model::session::{AuthView, DecodeError, Key, ValueKind, ValueView, varint};
 use sojourn_proto::session::v1 as pb;
 use sojourn_service::coordinator::LiveRecord;
 
-use super::Replies;
+use super::ResponseBatch;
 use crate::convert;
 
 /// The field number of `replies` in `PipelineResponse`.
-const REPLIES: u8 = 1;
+const REPLIES_FIELD: u8 = 1;
 
 /// A batch of responses in protobuf wire format.
 #[derive(Default)]
-pub(super) struct Encoded {
-    message: Vec<u8>,
+pub(super) struct EncodedBatch {
+    buffer: Vec<u8>,
     /// The size of the previous message, which is used to preallocate the next one.
-    last_bytes: usize,
+    previous_message_bytes: usize,
 }
 
-impl Encoded {
-    fn message(&mut self) -> &mut Vec<u8> {
-        self.message.reserve(std::mem::take(&mut self.last_bytes));
-        &mut self.message
+impl EncodedBatch {
+    fn reserved_buffer(&mut self) -> &mut Vec<u8> {
+        self.buffer.reserve(std::mem::take(&mut self.previous_message_bytes));
+        &mut self.buffer
     }
 }
 
-impl Replies for Encoded {
+impl ResponseBatch for EncodedBatch {
     type Message = Bytes;
 
     fn push_read(
@@ -46,23 +46,23 @@ impl Replies for Encoded {
         key: &Key,
         replica_id: u32,
     ) -> Result<(), DecodeError> {
-        let before = self.message.len();
-        let encoded = put_read(self.message(), id, record, causal_token, key, replica_id);
-        encoded.inspect_err(|_| self.message.truncate(before))
+        let original_len = self.buffer.len();
+        let encoded = put_read_reply(self.reserved_buffer(), id, record, causal_token, key, replica_id);
+        encoded.inspect_err(|_| self.buffer.truncate(original_len))
     }
 
     fn push(&mut self, reply: pb::PipelineReply) {
-        message::encode(REPLIES.into(), &reply, self.message());
+        message::encode(REPLIES_FIELD.into(), &reply, self.reserved_buffer());
     }
 
-    fn bytes(&self) -> usize {
-        self.message.len()
+    fn size_bytes(&self) -> usize {
+        self.buffer.len()
     }
 
-    fn take(&mut self) -> Option<Bytes> {
-        (!self.message.is_empty()).then(|| {
-            self.last_bytes = self.message.len();
-            std::mem::take(&mut self.message).into()
+    fn take_message(&mut self) -> Option<Bytes> {
+        (!self.buffer.is_empty()).then(|| {
+            self.previous_message_bytes = self.buffer.len();
+            std::mem::take(&mut self.buffer).into()
         })
     }
 }
@@ -71,7 +71,7 @@ impl Replies for Encoded {
 /// type.
 ///
 /// The numeric tags in this function and its helpers are the field numbers in `session.proto`.
-fn put_read(
+fn put_read_reply(
     out: &mut Vec<u8>,
     id: u64,
     mut record: LiveRecord<'_>,
@@ -81,56 +81,60 @@ fn put_read(
 ) -> Result<(), DecodeError> {
     let LiveRecord { id_replaced, now_ms: answered_at_ms, .. } = record;
     let staleness = std::mem::take(&mut record.staleness);
-    put_message(out, REPLIES, |out| {
-        put_number(out, 1, id);
+    put_message(out, REPLIES_FIELD, |out| {
+        put_nonzero_varint(out, 1, id);
         put_message(out, 3, |out| {
             put_message(out, 1, |out| put_session(out, record, key))?;
-            put_unless_empty(out, 2, causal_token);
-            put_number(out, 3, replica_id.into());
-            put_number(out, 4, id_replaced.into());
-            staleness.into_iter().for_each(|region| message::encode(5, &convert::staleness(region), out));
-            put_number(out, 6, answered_at_ms);
+            put_nonempty_bytes(out, 2, causal_token);
+            put_nonzero_varint(out, 3, replica_id.into());
+            put_nonzero_varint(out, 4, id_replaced.into());
+            staleness
+                .into_iter()
+                .for_each(|region| message::encode(5, &convert::encode_staleness(region), out));
+            put_nonzero_varint(out, 6, answered_at_ms);
             Ok(())
         })
     })
 }
 
 fn put_session(out: &mut Vec<u8>, mut record: LiveRecord<'_>, key: &Key) -> Result<(), DecodeError> {
-    let (view, rotated_at_ms) = (&record.view, record.rotated_at_ms());
-    put_unless_empty(out, 1, view.namespace().as_bytes());
-    put_number(out, 2, view.created().wall_ms());
-    put_number(out, 3, view.absolute_deadline_ms());
-    put_number(out, 4, view.idle_timeout_ms());
-    put_number(out, 5, view.last_seen_ms());
-    put_number(out, 6, record.expires_at_ms);
+    let view = &record.view;
+    let rotated_at_ms = record.rotated_at_ms();
+    put_nonempty_bytes(out, 1, view.namespace().as_bytes());
+    put_nonzero_varint(out, 2, view.created().wall_ms());
+    put_nonzero_varint(out, 3, view.absolute_deadline_ms());
+    put_nonzero_varint(out, 4, view.idle_timeout_ms());
+    put_nonzero_varint(out, 5, view.last_seen_ms());
+    put_nonzero_varint(out, 6, record.expires_at_ms);
     if let Some(auth) = &record.auth {
         put_message(out, 7, |out| put_auth(out, auth));
     }
-    let (mut counters, mut sets) = (BTreeMap::new(), BTreeMap::new());
-    let mut is_left_out = sojourn_model::injected_bug!(CopiedReadLacksAnAttribute);
-    record.view.entries(record.attributes, |entry| match entry {
-        Entry::Attribute(..) if std::mem::take(&mut is_left_out) => {}
-        Entry::Attribute(name, value) => put_attribute(out, name, value),
-        Entry::Counter(name, sum) => drop(counters.insert(name.to_owned(), sum)),
-        Entry::Set(name, members) => drop(sets.insert(name.to_owned(), pb::SetMembers { members })),
+    let mut counters = BTreeMap::new();
+    let mut sets = BTreeMap::new();
+    let mut skip_first_attribute = sojourn_model::injected_bug!(CopiedReadLacksAnAttribute);
+    record.view.for_each_entry(record.attributes, |entry| match entry {
+        ContentEntry::Attribute(..) if std::mem::take(&mut skip_first_attribute) => {}
+        ContentEntry::Attribute(name, value) => put_attribute(out, name, value),
+        ContentEntry::Counter(name, sum) => drop(counters.insert(name.to_owned(), sum)),
+        ContentEntry::Set(name, members) => drop(sets.insert(name.to_owned(), pb::SetMembers { members })),
     })?;
     // Counters and sets are collected and left to the generated encoder. Protobuf allows appending the fields
     // of a second message to the first.
     if !counters.is_empty() || !sets.is_empty() {
         pb::Session { counters, sets, ..pb::Session::default() }.encode_raw(out);
     }
-    put_number(out, 11, rotated_at_ms);
+    put_nonzero_varint(out, 11, rotated_at_ms);
     put_bytes(out, 12, &key.0);
     Ok(())
 }
 
 fn put_auth(out: &mut Vec<u8>, auth: &AuthView<'_>) {
-    put_unless_empty(out, 1, auth.principal.as_bytes());
-    put_number(out, 2, auth.level.into());
+    put_nonempty_bytes(out, 1, auth.principal.as_bytes());
+    put_nonzero_varint(out, 2, auth.level.into());
     auth.methods.iter().for_each(|method| put_bytes(out, 3, method.as_bytes()));
-    put_number(out, 4, auth.auth_time_ms);
+    put_nonzero_varint(out, 4, auth.auth_time_ms);
     auth.roles.iter().for_each(|role| put_bytes(out, 5, role.as_bytes()));
-    put_unless_empty(out, 6, auth.csrf_secret);
+    put_nonempty_bytes(out, 6, auth.csrf_secret);
 }
 
 fn put_attribute(out: &mut Vec<u8>, name: &str, value: ValueView<'_>) {
@@ -147,9 +151,9 @@ fn put_attribute(out: &mut Vec<u8>, name: &str, value: ValueView<'_>) {
     };
     let field_len = |len: usize| 1 + encoded_len_varint(len as u64) + len;
     let value_len = field_len(bytes.len());
-    put_field_head(out, 8, field_len(name.len()) + field_len(value_len));
+    put_field_header(out, 8, field_len(name.len()) + field_len(value_len));
     put_bytes(out, 1, name.as_bytes());
-    put_field_head(out, 2, value_len);
+    put_field_header(out, 2, value_len);
     put_bytes(out, kind, &bytes);
 }
 
@@ -157,54 +161,55 @@ fn put_attribute(out: &mut Vec<u8>, name: &str, value: ValueView<'_>) {
 /// prefix, which fits most messages. For any other prefix size, the message is shifted.
 fn put_message<T>(out: &mut Vec<u8>, tag: u8, put: impl FnOnce(&mut Vec<u8>) -> T) -> T {
     // 0x80 is the smallest length whose varint takes two bytes.
-    put_field_head(out, tag, 0x80);
+    put_field_header(out, tag, 0x80);
     let start = out.len();
     let outcome = put(out);
-    let (len, mut length) = ((out.len() - start) as u64, [0; 10]);
-    encode_varint(len, &mut &mut length[..]);
-    out.splice(start - 2..start, length.into_iter().take(encoded_len_varint(len)));
+    let len = (out.len() - start) as u64;
+    let mut prefix = [0; 10];
+    encode_varint(len, &mut &mut prefix[..]);
+    out.splice(start - 2..start, prefix.into_iter().take(encoded_len_varint(len)));
     outcome
 }
 
-fn put_number(out: &mut Vec<u8>, tag: u8, number: u64) {
+fn put_nonzero_varint(out: &mut Vec<u8>, tag: u8, number: u64) {
     if number != 0 {
         out.push(tag << 3 | WireType::Varint as u8);
-        varint::put(out, number);
+        varint::write_varint(out, number);
     }
 }
 
-fn put_unless_empty(out: &mut Vec<u8>, tag: u8, bytes: &[u8]) {
+fn put_nonempty_bytes(out: &mut Vec<u8>, tag: u8, bytes: &[u8]) {
     if !bytes.is_empty() {
         put_bytes(out, tag, bytes);
     }
 }
 
 fn put_bytes(out: &mut Vec<u8>, tag: u8, bytes: &[u8]) {
-    put_field_head(out, tag, bytes.len());
+    put_field_header(out, tag, bytes.len());
     out.extend_from_slice(bytes);
 }
 
 /// Appends the tag and length of a length-delimited field. `tag` must be below 16, so that it fits in one
 /// byte.
-fn put_field_head(out: &mut Vec<u8>, tag: u8, len: usize) {
+fn put_field_header(out: &mut Vec<u8>, tag: u8, len: usize) {
     out.push(tag << 3 | WireType::LengthDelimited as u8);
-    varint::put(out, len as u64);
+    varint::write_varint(out, len as u64);
 }
 
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
-    use sojourn_model::session::history::{World, history};
+    use sojourn_model::session::history::{ReplicaSimulation, any_history};
     use sojourn_model::session::{DecodeLimits, SessionView};
     use sojourn_proto::session::v1::pipeline_reply::Reply;
-    use sojourn_service::coordinator::{ReadAnswer, RegionStaleness};
+    use sojourn_service::coordinator::{ReadResult, RegionStaleness};
 
     use super::*;
 
     proptest! {
         #[test]
-        fn a_read_has_the_bytes_of_its_message(
-            history in history(),
+        fn direct_read_encoding_matches_generated_encoding(
+            history in any_history(),
             id in any::<u64>(),
             id_replaced in any::<bool>(),
             staleness_ms in prop::collection::vec(any::<Option<u64>>(), 0..3),
@@ -212,7 +217,7 @@ mod tests {
             named in prop::collection::vec(0..4_usize, 0..3),
         ) {
             let (key, token) = (Key([7; 16]), vec![9; token_bytes]);
-            for session in World::run(&history).all() {
+            for session in ReplicaSimulation::run(&history).states_and_fragments() {
                 let record = session.encode();
                 let names: Vec<String> = session.body().into_iter().flat_map(|body| body.attributes.keys())
                     .enumerate().filter(|(at, _)| named.contains(at)).map(|(_, name)| name.to_string()).collect();
@@ -225,13 +230,13 @@ mod tests {
                     LiveRecord { view, auth, expires_at_ms, id_replaced, now_ms: 5, attributes: &names, staleness }
                 };
                 let mut copied = Vec::new();
-                put_read(&mut copied, id, live(), &token, &key, 3).unwrap();
-                let answer = ReadAnswer::of(live(), &token).unwrap();
+                put_read_reply(&mut copied, id, live(), &token, &key, 3).unwrap();
+                let answer = ReadResult::from_record(live(), &token).unwrap();
                 let is_asked = |name: &String| names.is_empty() || names.contains(name);
-                let mut asked = LiveRecord { attributes: &[], ..live() }.session().unwrap().attributes;
+                let mut asked = LiveRecord { attributes: &[], ..live() }.into_session().unwrap().attributes;
                 asked.retain(|(name, _)| is_asked(name));
                 prop_assert_eq!(&answer.session.attributes, &asked);
-                let message = pb::PipelineReply { id, reply: Some(Reply::Get(convert::read_answer(answer, &key, 3))) };
+                let message = pb::PipelineReply { id, reply: Some(Reply::Get(convert::encode_get_response(answer, &key, 3))) };
                 prop_assert_eq!(copied, pb::PipelineResponse { replies: vec![message] }.encode_to_vec());
             }
         }

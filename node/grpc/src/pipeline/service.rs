@@ -15,31 +15,31 @@ use tonic::server::{Grpc, NamedService, StreamingService};
 use tonic::{Request, Response, Status, Streaming};
 use tower::Service;
 
-use super::Answers;
-use super::encoded::Encoded;
-use crate::session_service::Sessions;
+use super::PipelineResponses;
+use super::encoded::EncodedBatch;
+use crate::session_service::SessionServiceImpl;
 
-const PATH: &str = "/sojourn.session.v1.SessionService/Pipeline";
+const PIPELINE_PATH: &str = "/sojourn.session.v1.SessionService/Pipeline";
 
 /// The `SessionService` server, with a fast path for the `Pipeline` RPC.
 #[derive(Clone)]
 pub(crate) struct PipelineService {
-    sessions: Sessions,
-    generated: SessionServiceServer<Sessions>,
+    sessions: SessionServiceImpl,
+    generated_server: SessionServiceServer<SessionServiceImpl>,
     message_bytes_max: usize,
 }
 
 impl PipelineService {
-    pub(crate) fn new(sessions: Sessions, message_bytes_max: usize) -> Self {
-        let generated = SessionServiceServer::new(sessions.clone())
+    pub(crate) fn new(sessions: SessionServiceImpl, message_bytes_max: usize) -> Self {
+        let generated_server = SessionServiceServer::new(sessions.clone())
             .max_decoding_message_size(message_bytes_max)
             .max_encoding_message_size(message_bytes_max);
-        Self { sessions, generated, message_bytes_max }
+        Self { sessions, generated_server, message_bytes_max }
     }
 }
 
 impl NamedService for PipelineService {
-    const NAME: &'static str = <SessionServiceServer<Sessions> as NamedService>::NAME;
+    const NAME: &'static str = <SessionServiceServer<SessionServiceImpl> as NamedService>::NAME;
 }
 
 impl Service<http::Request<Body>> for PipelineService {
@@ -52,33 +52,34 @@ impl Service<http::Request<Body>> for PipelineService {
     }
 
     fn call(&mut self, request: http::Request<Body>) -> Self::Future {
-        if request.uri().path() != PATH {
-            return self.generated.call(request);
+        if request.uri().path() != PIPELINE_PATH {
+            return self.generated_server.call(request);
         }
-        let (pipeline, bytes_max) = (Pipeline(self.sessions.clone()), Some(self.message_bytes_max));
+        let pipeline = PipelineMethod(self.sessions.clone());
+        let bytes_max = Some(self.message_bytes_max);
         Box::pin(async move {
-            let mut grpc = Grpc::new(EncodedAnswers).apply_max_message_size_config(bytes_max, bytes_max);
+            let mut grpc = Grpc::new(PipelineCodec).apply_max_message_size_config(bytes_max, bytes_max);
             Ok(grpc.streaming(pipeline, request).await)
         })
     }
 }
 
-struct Pipeline(Sessions);
+struct PipelineMethod(SessionServiceImpl);
 
-impl StreamingService<PipelineRequest> for Pipeline {
+impl StreamingService<PipelineRequest> for PipelineMethod {
     type Response = Bytes;
-    type ResponseStream = Answers<Streaming<PipelineRequest>, Encoded>;
+    type ResponseStream = PipelineResponses<Streaming<PipelineRequest>, EncodedBatch>;
     type Future = std::future::Ready<Result<Response<Self::ResponseStream>, Status>>;
 
     fn call(&mut self, request: Request<Streaming<PipelineRequest>>) -> Self::Future {
-        std::future::ready(Ok(self.0.answers(request)))
+        std::future::ready(Ok(self.0.serve_pipeline(request)))
     }
 }
 
 /// A codec that decodes requests as protobuf, and passes already encoded responses through.
-struct EncodedAnswers;
+struct PipelineCodec;
 
-impl Codec for EncodedAnswers {
+impl Codec for PipelineCodec {
     type Encode = Bytes;
     type Decode = PipelineRequest;
     type Encoder = Self;
@@ -93,7 +94,7 @@ impl Codec for EncodedAnswers {
     }
 }
 
-impl Decoder for EncodedAnswers {
+impl Decoder for PipelineCodec {
     type Item = PipelineRequest;
     type Error = Status;
 
@@ -105,7 +106,7 @@ impl Decoder for EncodedAnswers {
     }
 }
 
-impl Encoder for EncodedAnswers {
+impl Encoder for PipelineCodec {
     type Item = Bytes;
     type Error = Status;
 

@@ -12,7 +12,7 @@ use crate::{Node, NodeState};
 
 /// The highest announcement version that is accepted from a peer. The limit leaves a node room to override
 /// any wrong announcement about itself.
-const NUMBER_MAX: u64 = u64::MAX / 2;
+const ANNOUNCEMENT_VERSION_MAX: u64 = u64::MAX / 2;
 /// The maximum length of an address in bytes. It matches the limit in the cluster state.
 const ADDRESS_BYTES_MAX: usize = 255;
 
@@ -43,11 +43,13 @@ pub struct AddressBook {
 impl AddressBook {
     /// Records this node's address and key fingerprint at startup, with a version that supersedes its
     /// previous announcement.
-    pub fn announce(&mut self, own: ReplicaId, address: &str, key: Option<KeyFingerprint>) {
-        self.own = Some(own);
-        let number = self.announcements.get(&own).map_or(0, |before| before.number) + 1;
-        self.announcements
-            .insert(own, Announcement { address: address.to_owned(), number, key, supports_zones: true });
+    pub fn announce(&mut self, local_replica: ReplicaId, address: &str, key: Option<KeyFingerprint>) {
+        self.own = Some(local_replica);
+        let number = self.announcements.get(&local_replica).map_or(0, |before| before.number) + 1;
+        self.announcements.insert(
+            local_replica,
+            Announcement { address: address.to_owned(), number, key, supports_zones: true },
+        );
     }
 
     /// Stores an announcement about `replica` if it is newer than the stored one. Returns whether the address
@@ -55,34 +57,36 @@ impl AddressBook {
     ///
     /// A wrong announcement about this node is never stored. Instead, this node raises its own version to
     /// override it. This happens after a start from an old copy of the disk, which reuses version numbers.
-    pub fn hear(&mut self, replica: ReplicaId, told: Announcement) -> bool {
-        if told.number > NUMBER_MAX || !(1..=ADDRESS_BYTES_MAX).contains(&told.address.len()) {
+    pub fn merge_announcement(&mut self, replica: ReplicaId, received: Announcement) -> bool {
+        if received.number > ANNOUNCEMENT_VERSION_MAX
+            || !(1..=ADDRESS_BYTES_MAX).contains(&received.address.len())
+        {
             return false;
         }
         let Some(known) = self.announcements.get_mut(&replica) else {
-            self.announcements.insert(replica, told);
+            self.announcements.insert(replica, received);
             return true;
         };
-        let differs = (&known.address, known.key) != (&told.address, told.key);
+        let differs = (&known.address, known.key) != (&received.address, received.key);
         if self.own == Some(replica) {
-            let is_outbid = differs && told.number >= known.number;
-            if is_outbid {
-                known.number = told.number + 1;
+            let must_override = differs && received.number >= known.number;
+            if must_override {
+                known.number = received.number + 1;
             }
-            return is_outbid;
+            return must_override;
         }
         // At equal versions, prefer the copy with `supports_zones`, because an earlier release drops that
         // flag when it relays an announcement.
-        let is_newer = (told.number, told.supports_zones) > (known.number, known.supports_zones);
+        let is_newer = (received.number, received.supports_zones) > (known.number, known.supports_zones);
         if is_newer {
-            *known = told;
+            *known = received;
         }
         is_newer
     }
 
     /// Records the address of a node that was downgraded to a release without announcements, overriding the
     /// node's last announcement. Returns whether the address book changed.
-    pub fn hear_unnumbered(&mut self, replica: ReplicaId, address: &str) -> bool {
+    pub fn merge_unversioned_address(&mut self, replica: ReplicaId, address: &str) -> bool {
         let known = self.announcements.get_mut(&replica).filter(|_| self.own != Some(replica));
         let Some(known) = known.filter(|known| known.address != address) else { return false };
         *known = Announcement {
@@ -95,38 +99,64 @@ impl AddressBook {
     }
 
     /// Overwrites the address of each node in `nodes` with its announced address, if it has one.
-    pub fn place(&self, nodes: &mut BTreeMap<ReplicaId, Node>) {
-        for (replica, told) in &self.announcements {
+    pub fn apply_addresses(&self, nodes: &mut BTreeMap<ReplicaId, Node>) {
+        for (replica, announcement) in &self.announcements {
             if let Some(node) =
                 nodes.get_mut(replica).filter(|_| !sojourn_model::injected_bug!(NewAddressIsNotHeard))
             {
-                node.address.clone_from(&told.address);
+                node.address.clone_from(&announcement.address);
             }
         }
     }
 
     /// Returns the announced cluster key fingerprints of `nodes`, excluding removed nodes.
     #[must_use]
-    pub fn keys(&self, nodes: &BTreeMap<ReplicaId, Node>) -> BTreeMap<ReplicaId, KeyFingerprint> {
-        let living =
+    pub fn key_fingerprints(&self, nodes: &BTreeMap<ReplicaId, Node>) -> BTreeMap<ReplicaId, KeyFingerprint> {
+        let is_member =
             |replica: &ReplicaId| nodes.get(replica).is_some_and(|node| node.state != NodeState::Removed);
-        let told = self.announcements.iter().filter(|(replica, _)| living(replica));
-        told.filter_map(|(replica, told)| Some((*replica, told.key?))).collect()
+        let announced = self.announcements.iter().filter(|(replica, _)| is_member(replica));
+        announced.filter_map(|(replica, announced)| Some((*replica, announced.key?))).collect()
     }
 
     /// Returns whether the node has announced that it supports availability zones.
     pub(crate) fn supports_zones(&self, replica: ReplicaId) -> bool {
-        self.announcements.get(&replica).is_some_and(|told| told.supports_zones)
+        self.announcements.get(&replica).is_some_and(|announcement| announcement.supports_zones)
     }
 
     /// Returns the version of this node's own announcement, or 0 if it has none.
-    pub(crate) fn own_number(&self) -> u64 {
+    pub(crate) fn local_version(&self) -> u64 {
         self.own.and_then(|own| self.announcements.get(&own)).map_or(0, |own| own.number)
     }
 
     /// Iterates over all announcements in replica ID order.
     pub fn iter(&self) -> impl Iterator<Item = (ReplicaId, &Announcement)> {
-        self.announcements.iter().map(|(replica, told)| (*replica, told))
+        self.announcements.iter().map(|(replica, announcement)| (*replica, announcement))
+    }
+}
+
+impl AddressBook {
+    #[deprecated(note = "renamed to `merge_announcement`")]
+    #[doc(hidden)]
+    pub fn hear(&mut self, replica: ReplicaId, received: Announcement) -> bool {
+        self.merge_announcement(replica, received)
+    }
+
+    #[deprecated(note = "renamed to `merge_unversioned_address`")]
+    #[doc(hidden)]
+    pub fn hear_unnumbered(&mut self, replica: ReplicaId, address: &str) -> bool {
+        self.merge_unversioned_address(replica, address)
+    }
+
+    #[deprecated(note = "renamed to `apply_addresses`")]
+    #[doc(hidden)]
+    pub fn place(&self, nodes: &mut BTreeMap<ReplicaId, Node>) {
+        self.apply_addresses(nodes)
+    }
+
+    #[deprecated(note = "renamed to `key_fingerprints`")]
+    #[doc(hidden)]
+    pub fn keys(&self, nodes: &BTreeMap<ReplicaId, Node>) -> BTreeMap<ReplicaId, KeyFingerprint> {
+        self.key_fingerprints(nodes)
     }
 }
 
@@ -134,66 +164,72 @@ impl AddressBook {
 mod tests {
     use super::*;
 
-    const ME: ReplicaId = ReplicaId(1);
-    const PEER: ReplicaId = ReplicaId(2);
+    const LOCAL_REPLICA: ReplicaId = ReplicaId(1);
+    const PEER_REPLICA: ReplicaId = ReplicaId(2);
 
-    fn at(address: &str, number: u64) -> Announcement {
+    fn announcement(address: &str, number: u64) -> Announcement {
         Announcement { address: address.to_owned(), number, key: None, supports_zones: true }
     }
 
-    fn book() -> AddressBook {
+    fn new_address_book() -> AddressBook {
         let mut book = AddressBook::default();
-        book.announce(ME, "me:1", None);
+        book.announce(LOCAL_REPLICA, "me:1", None);
         book
     }
 
-    fn address(book: &AddressBook, replica: ReplicaId) -> String {
+    fn announced_address(book: &AddressBook, replica: ReplicaId) -> String {
         book.announcements[&replica].address.clone()
     }
 
     #[test]
-    fn the_greater_number_holds_in_whatever_order_they_come() {
-        let told = [at("a:1", 1), at("b:1", 2), at("c:1", 3)];
+    fn highest_version_wins_in_any_order() {
+        let received = [announcement("a:1", 1), announcement("b:1", 2), announcement("c:1", 3)];
         for order in [[0, 1, 2], [2, 1, 0], [1, 2, 0]] {
-            let mut book = book();
+            let mut book = new_address_book();
             for index in order {
-                book.hear(PEER, told[index].clone());
+                book.merge_announcement(PEER_REPLICA, received[index].clone());
             }
-            assert_eq!(address(&book, PEER), "c:1");
+            assert_eq!(announced_address(&book, PEER_REPLICA), "c:1");
         }
-        let mut book = book();
-        assert!(book.hear(PEER, at("a:1", 1)));
-        assert!(!book.hear(PEER, at("a:1", 1)), "no news");
+        let mut book = new_address_book();
+        assert!(book.merge_announcement(PEER_REPLICA, announcement("a:1", 1)));
+        assert!(!book.merge_announcement(PEER_REPLICA, announcement("a:1", 1)), "no news");
     }
 
     #[test]
-    fn a_node_knows_best_where_it_is() {
-        let mut book = book();
-        assert!(book.hear(ME, at("old:1", 7)));
-        assert_eq!((address(&book, ME), book.announcements[&ME].number), ("me:1".to_owned(), 8));
-        assert!(!book.hear(ME, at("old:1", 7)), "it was outbid already");
-        assert!(!book.hear(ME, at("me:1", 8)), "it is so");
-        book.announce(ME, "new:1", None);
-        assert_eq!(book.announcements[&ME], at("new:1", 9));
+    fn node_overrides_wrong_announcement_about_itself() {
+        let mut book = new_address_book();
+        assert!(book.merge_announcement(LOCAL_REPLICA, announcement("old:1", 7)));
+        assert_eq!(
+            (announced_address(&book, LOCAL_REPLICA), book.announcements[&LOCAL_REPLICA].number),
+            ("me:1".to_owned(), 8)
+        );
+        assert!(!book.merge_announcement(LOCAL_REPLICA, announcement("old:1", 7)), "it was outbid already");
+        assert!(!book.merge_announcement(LOCAL_REPLICA, announcement("me:1", 8)), "it is so");
+        book.announce(LOCAL_REPLICA, "new:1", None);
+        assert_eq!(book.announcements[&LOCAL_REPLICA], announcement("new:1", 9));
     }
 
     #[test]
-    fn nobody_can_keep_a_node_from_telling_where_it_is() {
-        let mut book = book();
-        assert!(!book.hear(PEER, at("nowhere:1", u64::MAX)));
-        assert!(!book.hear(PEER, at("", 1)));
-        assert!(!book.hear(PEER, at(&"x".repeat(256), 1)));
-        assert!(book.hear(ME, at("nowhere:1", NUMBER_MAX)));
-        assert_eq!(address(&book, ME), "me:1");
+    fn invalid_announcements_cannot_block_address_updates() {
+        let mut book = new_address_book();
+        assert!(!book.merge_announcement(PEER_REPLICA, announcement("nowhere:1", u64::MAX)));
+        assert!(!book.merge_announcement(PEER_REPLICA, announcement("", 1)));
+        assert!(!book.merge_announcement(PEER_REPLICA, announcement(&"x".repeat(256), 1)));
+        assert!(book.merge_announcement(LOCAL_REPLICA, announcement("nowhere:1", ANNOUNCEMENT_VERSION_MAX)));
+        assert_eq!(announced_address(&book, LOCAL_REPLICA), "me:1");
     }
 
     #[test]
-    fn who_went_back_to_a_release_without_announcements_is_where_it_says() {
-        let mut book = book();
-        book.hear_unnumbered(PEER, "old:1");
+    fn unversioned_address_of_downgraded_node_overrides_announcement() {
+        let mut book = new_address_book();
+        book.merge_unversioned_address(PEER_REPLICA, "old:1");
         assert_eq!(book.iter().count(), 1, "the membership knows it");
-        book.hear(PEER, at("a:1", 3));
-        book.hear_unnumbered(PEER, "b:1");
-        assert_eq!(book.announcements[&PEER], Announcement { supports_zones: false, ..at("b:1", 4) });
+        book.merge_announcement(PEER_REPLICA, announcement("a:1", 3));
+        book.merge_unversioned_address(PEER_REPLICA, "b:1");
+        assert_eq!(
+            book.announcements[&PEER_REPLICA],
+            Announcement { supports_zones: false, ..announcement("b:1", 4) }
+        );
     }
 }

@@ -15,7 +15,7 @@ use crate::disk::{self, Disk};
 /// after the key is corrected.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Contacts {
+pub(crate) struct SavedContacts {
     /// Whether the cluster is known to exist. If so, this node may join the cluster, but must never bootstrap
     /// it.
     pub(crate) cluster_exists: bool,
@@ -26,14 +26,14 @@ pub(crate) struct Contacts {
     pub(crate) callers: BTreeSet<String>,
 }
 
-impl Contacts {
+impl SavedContacts {
     /// Loads the saved contacts. Returns empty contacts if none were saved or they cannot be decoded, because
     /// peers can supply them again.
     pub(crate) async fn load(disk: &Disk) -> Result<Self, StoreError> {
-        let Some(keys::Contacts(kept)) = disk.run(keys::Contacts::get).await? else {
+        let Some(keys::Contacts(bytes)) = disk.run(keys::Contacts::get).await? else {
             return Ok(Self::default());
         };
-        Ok(disk::decode(&kept).unwrap_or_else(|error| {
+        Ok(disk::decode(&bytes).unwrap_or_else(|error| {
             sojourn_base::warn!(
                 %error,
                 "cannot decode the saved peer addresses; they will be requested from other nodes"

@@ -7,8 +7,8 @@
 
 mod book;
 mod contacts;
-mod meeting;
+mod exchange;
 
 pub use self::book::{AddressBook, Announcement};
-pub(super) use self::contacts::Contacts;
-pub(super) use self::meeting::{Meeting, announcements};
+pub(super) use self::contacts::SavedContacts;
+pub(super) use self::exchange::{AddressExchange, encode_announcements};

@@ -10,16 +10,16 @@ use std::time::Duration;
 use openraft::ChangeMembers;
 use sojourn_model::session::ReplicaId;
 
-use super::core::Core;
-use super::publish::{is_caught_up, members};
+use super::core::MembershipCore;
+use super::publish::{is_caught_up, raft_members};
 use super::raft_types::{RaftPeer, raft_id};
-use super::{Candidate, Change, Membership, Node, NodeState, desired_voters};
+use super::{Change, JoinCandidate, Membership, Node, NodeState, desired_voters};
 
 /// One action that the leader takes to make Raft's configuration match the cluster state.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Step {
+enum ReconcileStep {
     /// Commit the initial cluster state, because the cluster has not been bootstrapped yet.
-    Found,
+    Bootstrap,
     /// Start replicating the Raft log to a member that Raft does not know yet.
     AddLearner(ReplicaId),
     /// Activate a joining node that has received the entire log.
@@ -27,87 +27,87 @@ enum Step {
     /// Replace the set of Raft voters.
     SetVoters(BTreeSet<ReplicaId>),
     /// Remove a learner from Raft, after it has learned of its removal or has been unresponsive for too long.
-    Forget(ReplicaId),
+    RemoveLearner(ReplicaId),
 }
 
 /// The state from which the leader chooses the next reconciliation step.
-struct Situation<'a> {
-    founded: bool,
+struct ReconcileInput<'a> {
+    is_bootstrapped: bool,
     nodes: &'a BTreeMap<ReplicaId, Node>,
     /// All Raft members, mapped to `true` for voters and `false` for learners.
-    members: &'a BTreeMap<ReplicaId, bool>,
+    raft_members: &'a BTreeMap<ReplicaId, bool>,
     caught_up: &'a BTreeSet<ReplicaId>,
     voters_max: u32,
 }
 
 /// Returns the most urgent reconciliation step, or `None` if there is nothing to do yet.
-fn next_step(situation: &Situation<'_>) -> Option<Step> {
-    let Situation { nodes, members, caught_up, .. } = situation;
-    if !situation.founded {
-        return Some(Step::Found);
+fn next_step(input: &ReconcileInput<'_>) -> Option<ReconcileStep> {
+    let ReconcileInput { nodes, raft_members, caught_up, .. } = input;
+    if !input.is_bootstrapped {
+        return Some(ReconcileStep::Bootstrap);
     }
-    let living = || nodes.values().filter(|node| node.state != NodeState::Removed);
-    if let Some(unknown) = living().find(|node| !members.contains_key(&node.replica)) {
-        return Some(Step::AddLearner(unknown.replica));
+    let current_nodes = || nodes.values().filter(|node| node.state != NodeState::Removed);
+    if let Some(unknown) = current_nodes().find(|node| !raft_members.contains_key(&node.replica)) {
+        return Some(ReconcileStep::AddLearner(unknown.replica));
     }
-    let mut joining = living().filter(|node| node.state == NodeState::Joining);
+    let mut joining = current_nodes().filter(|node| node.state == NodeState::Joining);
     if let Some(ready) = joining.find(|node| caught_up.contains(&node.replica)) {
-        return Some(Step::Activate(ready.replica));
+        return Some(ReconcileStep::Activate(ready.replica));
     }
     let voters: BTreeSet<ReplicaId> =
-        members.iter().filter(|(_, votes)| **votes).map(|(id, _)| *id).collect();
-    let desired = desired_voters(nodes, situation.voters_max);
+        raft_members.iter().filter(|(_, votes)| **votes).map(|(id, _)| *id).collect();
+    let desired = desired_voters(nodes, input.voters_max);
     // Promote only nodes that have caught up, because an unresponsive voter could cost the cluster its
     // majority.
     let safe = desired.difference(&voters).all(|new| caught_up.contains(new));
     if !desired.is_empty() && desired != voters && safe {
-        return Some(Step::SetVoters(desired));
+        return Some(ReconcileStep::SetVoters(desired));
     }
-    let gone = |id: &ReplicaId| nodes.get(id).is_some_and(|node| node.state == NodeState::Removed);
-    let mut learners = members.iter().filter(|(_, votes)| !**votes).map(|(id, _)| *id);
+    let is_removed = |id: &ReplicaId| nodes.get(id).is_some_and(|node| node.state == NodeState::Removed);
+    let mut learners = raft_members.iter().filter(|(_, votes)| !**votes).map(|(id, _)| *id);
     // Keep replicating to a removed node until it has the whole log, which is how it learns of its removal.
-    learners.find(|id| gone(id) && caught_up.contains(id)).map(Step::Forget)
+    learners.find(|id| is_removed(id) && caught_up.contains(id)).map(ReconcileStep::RemoveLearner)
 }
 
 /// How long the leader keeps trying to notify an unresponsive node of its removal. After that, the node finds
 /// out by asking a member (see `removal_check`).
-const FAREWELL: Duration = Duration::from_secs(60);
+const REMOVAL_NOTICE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The removed nodes that have not learned of their removal, each with the monotonic time at which this
 /// leader started notifying it.
 #[derive(Default)]
-struct Farewells(BTreeMap<ReplicaId, Duration>);
+struct PendingRemovalNotices(BTreeMap<ReplicaId, Duration>);
 
-impl Farewells {
+impl PendingRemovalNotices {
     /// Updates the pending notices, and returns the removed nodes that have been unresponsive for
     /// `REMOVAL_NOTICE_TIMEOUT`.
-    fn given_up(
+    fn update_and_list_expired(
         &mut self,
         nodes: &BTreeMap<ReplicaId, Node>,
         caught_up: &BTreeSet<ReplicaId>,
         now: Duration,
     ) -> Vec<ReplicaId> {
         let removed = nodes.values().filter(|node| node.state == NodeState::Removed).map(|node| node.replica);
-        let told: BTreeMap<_, _> = removed
+        let pending: BTreeMap<_, _> = removed
             .filter(|replica| !caught_up.contains(replica))
             .map(|replica| (replica, self.0.get(&replica).copied().unwrap_or(now)))
             .collect();
-        self.0 = told;
-        let is_over = |since: &Duration| now.saturating_sub(*since) >= FAREWELL;
-        self.0.iter().filter(|(_, since)| is_over(since)).map(|(replica, _)| *replica).collect()
+        self.0 = pending;
+        let has_expired = |since: &Duration| now.saturating_sub(*since) >= REMOVAL_NOTICE_TIMEOUT;
+        self.0.iter().filter(|(_, since)| has_expired(since)).map(|(replica, _)| *replica).collect()
     }
 }
 
 /// Executes reconciliation steps whenever this node is the leader. Runs until the node shuts down.
-pub(super) async fn run(core: Arc<Core>, founder: Candidate) {
+pub(super) async fn run(core: Arc<MembershipCore>, bootstrap_node: JoinCandidate) {
     let mut metrics = core.raft.metrics();
     let mut view = core.view.clone();
     let interval = Duration::from_millis(core.config.reconcile_interval_ms);
-    let mut farewells = Farewells::default();
+    let mut removal_notices = PendingRemovalNotices::default();
     loop {
-        while let Some(step) = decide(&core, &mut farewells) {
+        while let Some(step) = plan_step(&core, &mut removal_notices) {
             sojourn_base::info!(?step, "reconciling the membership as Raft leader");
-            if let Err(detail) = take(&core, &step, &founder).await {
+            if let Err(detail) = execute_step_with_timeout(&core, &step, &bootstrap_node).await {
                 sojourn_base::info!(?step, detail, "membership reconciliation step failed; will retry");
                 tokio::time::sleep(Duration::from_millis(core.config.heartbeat_ms)).await;
             }
@@ -125,71 +125,80 @@ pub(super) async fn run(core: Arc<Core>, founder: Candidate) {
 
 /// Chooses the next step from the current Raft metrics and view. Returns `None` unless this node is the
 /// leader and has applied its entire log.
-fn decide(core: &Core, farewells: &mut Farewells) -> Option<Step> {
+fn plan_step(core: &MembershipCore, removal_notices: &mut PendingRemovalNotices) -> Option<ReconcileStep> {
     let metrics = core.raft.metrics().borrow().clone();
     let view: Arc<Membership> = core.view.borrow().clone();
-    let leads = metrics.state.is_leader() && metrics.running_state.is_ok();
+    let is_leader = metrics.state.is_leader() && metrics.running_state.is_ok();
     let applied = metrics.last_applied.map_or(0, |last| last.index);
     // Act only on an up-to-date view. Right after an election, entries that earlier leaders committed may not
     // be applied yet.
-    if !leads || metrics.last_log_index != Some(applied) || view.epoch < applied {
-        if !leads {
-            farewells.0.clear();
+    if !is_leader || metrics.last_log_index != Some(applied) || view.epoch < applied {
+        if !is_leader {
+            removal_notices.0.clear();
         }
         return None;
     }
-    let members = members(&metrics);
-    let may_go_on = |id: &ReplicaId| is_caught_up(&metrics, *id) && core.may_take_part(&view, *id);
-    let mut caught_up: BTreeSet<ReplicaId> = members.keys().copied().filter(may_go_on).collect();
+    let members = raft_members(&metrics);
+    let is_ready = |id: &ReplicaId| is_caught_up(&metrics, *id) && core.passes_key_check(&view, *id);
+    let mut caught_up: BTreeSet<ReplicaId> = members.keys().copied().filter(is_ready).collect();
     // Treat unresponsive removed nodes as caught up, so that they are dropped from Raft. No other step
     // depends on removed nodes.
-    let given_up = farewells.given_up(&view.nodes, &caught_up, core.env.clock.monotonic());
-    caught_up.extend(given_up);
-    next_step(&Situation {
-        founded: !view.nodes.is_empty(),
+    let expired =
+        removal_notices.update_and_list_expired(&view.nodes, &caught_up, core.env.clock.monotonic());
+    caught_up.extend(expired);
+    next_step(&ReconcileInput {
+        is_bootstrapped: !view.nodes.is_empty(),
         nodes: &view.nodes,
-        members: &members,
+        raft_members: &members,
         caught_up: &caught_up,
         voters_max: core.config.voters_max,
     })
 }
 
-async fn take(core: &Core, step: &Step, founder: &Candidate) -> Result<(), String> {
+async fn execute_step_with_timeout(
+    core: &MembershipCore,
+    step: &ReconcileStep,
+    bootstrap_node: &JoinCandidate,
+) -> Result<(), String> {
     let timeout = Duration::from_millis(core.config.propose_timeout_ms);
-    let taken = tokio::time::timeout(timeout, take_untimed(core, step, founder));
-    taken.await.unwrap_or_else(|_| Err("a majority of the Raft voters is unreachable".to_owned()))
+    let execution = tokio::time::timeout(timeout, execute_step(core, step, bootstrap_node));
+    execution.await.unwrap_or_else(|_| Err("a majority of the Raft voters is unreachable".to_owned()))
 }
 
-async fn take_untimed(core: &Core, step: &Step, founder: &Candidate) -> Result<(), String> {
+async fn execute_step(
+    core: &MembershipCore,
+    step: &ReconcileStep,
+    bootstrap_node: &JoinCandidate,
+) -> Result<(), String> {
     let raft_ids = |replicas: &[ReplicaId]| replicas.iter().copied().map(raft_id).collect::<BTreeSet<_>>();
     match step {
-        Step::Found => {
+        ReconcileStep::Bootstrap => {
             let change = Change::Found {
-                cluster_id: core.local.cluster_id.clone(),
+                cluster_id: core.local_node.cluster_id.clone(),
                 partition_count: core.config.partition_count,
                 replicas_per_region: core.config.replicas_per_region,
-                node: founder.clone(),
+                node: bootstrap_node.clone(),
             };
             core.propose_as_leader(&change).await.map(drop).map_err(|error| error.to_string())
         }
-        Step::Activate(replica) => {
+        ReconcileStep::Activate(replica) => {
             let change = Change::Activate { replica: *replica };
             core.propose_as_leader(&change).await.map(drop).map_err(|error| error.to_string())
         }
-        Step::AddLearner(replica) => {
-            let peer = core.view.borrow().nodes.get(replica).map(RaftPeer::of).unwrap_or_default();
+        ReconcileStep::AddLearner(replica) => {
+            let peer = core.view.borrow().nodes.get(replica).map(RaftPeer::from_node).unwrap_or_default();
             let added = core.raft.add_learner(raft_id(*replica), peer, false).await;
             added.map(drop).map_err(|error| error.to_string())
         }
-        Step::SetVoters(voters) => {
+        ReconcileStep::SetVoters(voters) => {
             let voters: Vec<ReplicaId> = voters.iter().copied().collect();
             let set = ChangeMembers::ReplaceAllVoters(raft_ids(&voters));
             // `true` keeps demoted voters as learners, so that they continue to receive the log.
             core.raft.change_membership(set, true).await.map(drop).map_err(|error| error.to_string())
         }
-        Step::Forget(replica) => {
-            let forget = ChangeMembers::RemoveNodes(raft_ids(&[*replica]));
-            core.raft.change_membership(forget, true).await.map(drop).map_err(|error| error.to_string())
+        ReconcileStep::RemoveLearner(replica) => {
+            let removal = ChangeMembers::RemoveNodes(raft_ids(&[*replica]));
+            core.raft.change_membership(removal, true).await.map(drop).map_err(|error| error.to_string())
         }
     }
 }

@@ -9,14 +9,19 @@ use sojourn_model::placement::{Layout, LayoutNode};
 use sojourn_model::session::ReplicaId;
 
 use super::{
-    Candidate, Change, ChangeOutcome, Membership, Node, NodeState, REPLICA_ID_MAX, Refusal, WEIGHT_MAX,
+    Change, ChangeOutcome, JoinCandidate, Membership, Node, NodeState, REPLICA_ID_MAX, Refusal, WEIGHT_MAX,
 };
 
 mod recovery;
 mod transition;
 
-pub use recovery::Lineage;
-pub use transition::Serving;
+pub use recovery::RecoveryGeneration;
+pub use transition::ServingLayout;
+
+// Former names of the items above.
+#[allow(deprecated, reason = "released paths keep working")]
+#[doc(hidden)]
+pub use {self::recovery::Lineage, self::transition::Serving};
 
 /// The maximum length in bytes of a node name, region, zone, address or cluster ID.
 const TEXT_BYTES_MAX: usize = 255;
@@ -38,7 +43,7 @@ pub struct ClusterState {
     /// The older layout that keeps serving during rebalancing. `None` means that the newest layout is
     /// serving.
     #[serde(default)]
-    pub serving: Option<Serving>,
+    pub serving: Option<ServingLayout>,
     /// The number of partitions, which is fixed at bootstrap.
     pub partition_count: u32,
     /// The number of replicas of each partition in each region.
@@ -49,7 +54,7 @@ impl ClusterState {
     /// Reconstructs the cluster state from a membership view. The result omits any rebalancing in progress,
     /// because the view does not record which nodes the serving layout was computed from.
     #[must_use]
-    pub fn of(view: &Membership) -> Self {
+    pub fn from_view(view: &Membership) -> Self {
         Self {
             cluster_id: view.cluster_id.clone(),
             epoch: view.epoch,
@@ -64,7 +69,7 @@ impl ClusterState {
 
     /// Returns whether the cluster has been bootstrapped.
     #[must_use]
-    pub fn is_founded(&self) -> bool {
+    pub fn is_bootstrapped(&self) -> bool {
         !self.cluster_id.is_empty()
     }
 
@@ -74,9 +79,9 @@ impl ClusterState {
     pub fn layout(&self) -> Layout {
         let newest = self.newest_layout();
         let Some(serving) = &self.serving else { return newest };
-        let mut layout = self.compute(serving.version, &serving.nodes);
+        let mut layout = self.compute_layout(serving.version, &serving.nodes);
         layout.fence(|replica| self.is_removed(replica));
-        let mut layout = layout.toward(newest);
+        let mut layout = layout.with_next_layout(newest);
         if let Some(next) = &mut layout.next {
             next.unsynced.retain(|replica| !serving.synced.contains(replica));
         }
@@ -86,60 +91,63 @@ impl ClusterState {
     /// Computes the layout for the currently active nodes, whether or not that layout is serving yet.
     #[must_use]
     pub fn newest_layout(&self) -> Layout {
-        self.compute(self.layout_version, &layout_nodes(&self.nodes))
+        self.compute_layout(self.layout_version, &active_layout_nodes(&self.nodes))
     }
 
     /// Applies a change, and returns the new state and the outcome. A rejected change leaves the state
     /// unchanged.
     #[must_use]
     pub fn apply(mut self, change: &Change) -> (Self, ChangeOutcome) {
-        let (placed_before, fenced_before) = (layout_nodes(&self.nodes), self.fenced());
-        let outcome = self.change(change).unwrap_or_else(ChangeOutcome::Refused);
-        let placed = layout_nodes(&self.nodes) != placed_before;
+        let active_before = active_layout_nodes(&self.nodes);
+        let removed_before = self.removed_serving_nodes();
+        let outcome = self.try_apply(change).unwrap_or_else(ChangeOutcome::Refused);
+        let is_placement_changed = active_layout_nodes(&self.nodes) != active_before;
         // Removing a draining node does not change the active nodes, but the serving layout must still stop
         // using that node.
-        if placed || self.fenced() != fenced_before {
-            self.begin_transition(placed_before);
+        if is_placement_changed || self.removed_serving_nodes() != removed_before {
+            self.begin_rebalancing(active_before);
         }
         // Check after every change, because a rebalancing in which no node has to sync completes immediately.
-        self.end_transition();
+        self.finish_rebalancing_if_synced();
         (self, outcome)
     }
 
-    fn change(&mut self, change: &Change) -> Result<ChangeOutcome, Refusal> {
+    fn try_apply(&mut self, change: &Change) -> Result<ChangeOutcome, Refusal> {
         if let Change::Found { cluster_id, partition_count, replicas_per_region, node } = change {
-            return self.found(cluster_id, *partition_count, *replicas_per_region, node);
+            return self.bootstrap(cluster_id, *partition_count, *replicas_per_region, node);
         }
-        if !self.is_founded() {
+        if !self.is_bootstrapped() {
             return Err(Refusal::NotFounded);
         }
         match change {
             Change::Found { .. } => Err(Refusal::AlreadyFounded { cluster_id: self.cluster_id.clone() }),
             Change::Join(candidate) => self.join(candidate, NodeState::Joining),
             Change::Activate { replica } => self.activate(*replica),
-            Change::SetAddress { replica, address, weight } => self.move_to(*replica, address, *weight),
+            Change::SetAddress { replica, address, weight } => {
+                self.set_address_and_weight(*replica, address, *weight)
+            }
             Change::SetState { replica, state } => self.set_state(*replica, *state),
-            Change::Synced { replica, layout_version } => self.synced(*replica, *layout_version),
+            Change::Synced { replica, layout_version } => self.record_synced(*replica, *layout_version),
         }
     }
 
-    fn found(
+    fn bootstrap(
         &mut self,
         cluster_id: &str,
         partition_count: u32,
         replicas_per_region: u32,
-        node: &Candidate,
+        node: &JoinCandidate,
     ) -> Result<ChangeOutcome, Refusal> {
-        if self.is_founded() {
+        if self.is_bootstrapped() {
             // The same bootstrap request succeeds again, so that retries are safe.
-            let again = self.cluster_id == cluster_id
+            let is_repeat = self.cluster_id == cluster_id
                 && self.nodes.get(&ReplicaId(1)).is_some_and(|first| first.store_id == node.store_id);
-            return match again {
+            return match is_repeat {
                 true => Ok(ChangeOutcome::Joined { replica: ReplicaId(1) }),
                 false => Err(Refusal::AlreadyFounded { cluster_id: self.cluster_id.clone() }),
             };
         }
-        check_text("cluster_id", cluster_id)?;
+        check_text_length("cluster_id", cluster_id)?;
         // The join can still be rejected, so it must come before any other field is changed.
         let outcome = self.join(node, NodeState::Active)?;
         cluster_id.clone_into(&mut self.cluster_id);
@@ -148,13 +156,13 @@ impl ClusterState {
         Ok(outcome)
     }
 
-    fn join(&mut self, candidate: &Candidate, state: NodeState) -> Result<ChangeOutcome, Refusal> {
+    fn join(&mut self, candidate: &JoinCandidate, state: NodeState) -> Result<ChangeOutcome, Refusal> {
         check_candidate(candidate)?;
         // A known store ID means that a member is retrying its join or has restarted.
         if let Some(known) = self.nodes.values_mut().find(|node| node.store_id == candidate.store_id) {
             return rejoin(known, candidate);
         }
-        if let Some(holder) = self.holder_of(&candidate.name)
+        if let Some(holder) = self.find_member_by_name(&candidate.name)
             && !sojourn_model::injected_bug!(WipedNodeIsLetIn)
         {
             return Err(Refusal::NameTaken { name: candidate.name.clone(), replica: holder });
@@ -167,29 +175,34 @@ impl ClusterState {
         let id = id.filter(|id| *id <= REPLICA_ID_MAX).ok_or(Refusal::IdsExhausted)?;
         let replica = ReplicaId(id);
         self.last_replica_id = replica;
-        self.nodes.insert(replica, admitted(replica, candidate, state));
+        self.nodes.insert(replica, node_from_candidate(replica, candidate, state));
         Ok(ChangeOutcome::Joined { replica })
     }
 
     /// Returns the current member that has this name. A removed node's name can be reused, so removed nodes
     /// are ignored.
-    fn holder_of(&self, name: &str) -> Option<ReplicaId> {
+    fn find_member_by_name(&self, name: &str) -> Option<ReplicaId> {
         let mut holders = self.nodes.values().filter(|node| node.state != NodeState::Removed);
         holders.find(|node| node.name == name).map(|node| node.replica)
     }
 
     fn activate(&mut self, replica: ReplicaId) -> Result<ChangeOutcome, Refusal> {
-        let node = self.living(replica)?;
+        let node = self.member_mut(replica)?;
         if node.state == NodeState::Joining {
             node.state = NodeState::Active;
         }
         Ok(ChangeOutcome::Done)
     }
 
-    fn move_to(&mut self, replica: ReplicaId, address: &str, weight: u32) -> Result<ChangeOutcome, Refusal> {
-        check_text("address", address)?;
+    fn set_address_and_weight(
+        &mut self,
+        replica: ReplicaId,
+        address: &str,
+        weight: u32,
+    ) -> Result<ChangeOutcome, Refusal> {
+        check_text_length("address", address)?;
         check_weight(weight)?;
-        let node = self.living(replica)?;
+        let node = self.member_mut(replica)?;
         address.clone_into(&mut node.address);
         node.weight = weight;
         Ok(ChangeOutcome::Done)
@@ -211,19 +224,19 @@ impl ClusterState {
         if from == NodeState::Active && active == 1 {
             return Err(Refusal::LastActive { replica });
         }
-        self.living(replica)?.state = to;
+        self.member_mut(replica)?.state = to;
         Ok(ChangeOutcome::Done)
     }
 
     /// Returns the node with this replica ID. Fails if the node is unknown or was removed.
-    fn living(&mut self, replica: ReplicaId) -> Result<&mut Node, Refusal> {
+    fn member_mut(&mut self, replica: ReplicaId) -> Result<&mut Node, Refusal> {
         let node = self.nodes.get_mut(&replica).ok_or(Refusal::UnknownReplica { replica })?;
         if node.state == NodeState::Removed { Err(Refusal::Removed { replica }) } else { Ok(node) }
     }
 }
 
 /// Handles a join request from a known data directory, by updating the node's address, weight and zone.
-fn rejoin(known: &mut Node, candidate: &Candidate) -> Result<ChangeOutcome, Refusal> {
+fn rejoin(known: &mut Node, candidate: &JoinCandidate) -> Result<ChangeOutcome, Refusal> {
     let replica = known.replica;
     if sojourn_model::injected_bug!(RemovedNodeIsLetIn) && known.state == NodeState::Removed {
         known.state = NodeState::Joining;
@@ -232,7 +245,8 @@ fn rejoin(known: &mut Node, candidate: &Candidate) -> Result<ChangeOutcome, Refu
         return Err(Refusal::Removed { replica });
     }
     if known.name != candidate.name || known.region != candidate.region {
-        let (name, region) = (known.name.clone(), known.region.clone());
+        let name = known.name.clone();
+        let region = known.region.clone();
         return Err(Refusal::DiskTaken { replica, name, region });
     }
     known.address.clone_from(&candidate.address);
@@ -241,7 +255,7 @@ fn rejoin(known: &mut Node, candidate: &Candidate) -> Result<ChangeOutcome, Refu
     Ok(ChangeOutcome::Joined { replica })
 }
 
-fn admitted(replica: ReplicaId, candidate: &Candidate, state: NodeState) -> Node {
+fn node_from_candidate(replica: ReplicaId, candidate: &JoinCandidate, state: NodeState) -> Node {
     Node {
         replica,
         name: candidate.name.clone(),
@@ -254,36 +268,51 @@ fn admitted(replica: ReplicaId, candidate: &Candidate, state: NodeState) -> Node
     }
 }
 
-fn layout_nodes(nodes: &BTreeMap<ReplicaId, Node>) -> Vec<LayoutNode> {
+fn active_layout_nodes(nodes: &BTreeMap<ReplicaId, Node>) -> Vec<LayoutNode> {
     let active = nodes.values().filter(|node| node.state == NodeState::Active);
-    let placed = |node: &Node| LayoutNode {
+    let to_layout_node = |node: &Node| LayoutNode {
         replica: node.replica,
         region: node.region.clone(),
         weight: node.weight,
         zone: node.zone.clone(),
     };
-    active.map(placed).collect()
+    active.map(to_layout_node).collect()
 }
 
-fn check_candidate(candidate: &Candidate) -> Result<(), Refusal> {
-    check_text("name", &candidate.name)?;
-    check_text("region", &candidate.region)?;
-    check_text("address", &candidate.address)?;
-    check_text("store_id", &candidate.store_id)?;
+fn check_candidate(candidate: &JoinCandidate) -> Result<(), Refusal> {
+    check_text_length("name", &candidate.name)?;
+    check_text_length("region", &candidate.region)?;
+    check_text_length("address", &candidate.address)?;
+    check_text_length("store_id", &candidate.store_id)?;
     if !candidate.zone.is_empty() {
-        check_text("zone", &candidate.zone)?;
+        check_text_length("zone", &candidate.zone)?;
     }
     check_weight(candidate.weight)
 }
 
-fn check_text(what: &str, text: &str) -> Result<(), Refusal> {
-    let rule = || Refusal::Invalid { what: what.to_owned(), rule: "must be 1 to 255 bytes long".to_owned() };
+fn check_text_length(field_name: &str, text: &str) -> Result<(), Refusal> {
+    let rule =
+        || Refusal::Invalid { what: field_name.to_owned(), rule: "must be 1 to 255 bytes long".to_owned() };
     if (1..=TEXT_BYTES_MAX).contains(&text.len()) { Ok(()) } else { Err(rule()) }
 }
 
 fn check_weight(weight: u32) -> Result<(), Refusal> {
     let rule = || Refusal::Invalid { what: "weight".to_owned(), rule: "must be 1 to 1000".to_owned() };
     if (1..=WEIGHT_MAX).contains(&weight) { Ok(()) } else { Err(rule()) }
+}
+
+impl ClusterState {
+    #[deprecated(note = "renamed to `from_view`")]
+    #[doc(hidden)]
+    pub fn of(view: &Membership) -> Self {
+        Self::from_view(view)
+    }
+
+    #[deprecated(note = "renamed to `is_bootstrapped`")]
+    #[doc(hidden)]
+    pub fn is_founded(&self) -> bool {
+        self.is_bootstrapped()
+    }
 }
 
 #[cfg(test)]

@@ -16,16 +16,16 @@ use crate::{Change, ChangeOutcome, NodeState, REPLICA_ID_MAX, Refusal};
 
 /// The number of low bits in an epoch that count log entries. The higher bits contain the recovery
 /// generation.
-const START_OF_LINEAGE_BITS: u32 = 28;
+const EPOCH_COUNTER_BITS: u32 = 28;
 
 /// The number of low bits in a recovery generation that contain the ID of the node that ran the recovery.
-const REPLICA_BITS: u32 = 15;
+const REPLICA_ID_BITS: u32 = 15;
 
 /// The number of replica IDs that a recovery skips, because the lost nodes may have assigned them.
-const IDS_SKIPPED: u16 = 256;
+const SKIPPED_REPLICA_IDS: u16 = 256;
 
 /// The number of layout versions that a recovery skips, because the lost nodes may have used them.
-const LAYOUTS_SKIPPED: u64 = 1 << 20;
+const SKIPPED_LAYOUT_VERSIONS: u64 = 1 << 20;
 
 /// Identifies the latest majority recovery of a membership: the number of recoveries so far, and the node
 /// that ran the last one.
@@ -34,23 +34,23 @@ const LAYOUTS_SKIPPED: u64 = 1 << 20;
 /// membership stop. One cluster therefore remains even if a majority that was declared lost returns, or if
 /// both sides of a network partition run a recovery.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Lineage(u64);
+pub struct RecoveryGeneration(u64);
 
-impl Lineage {
+impl RecoveryGeneration {
     /// Returns the recovery generation that `epoch` belongs to.
     #[must_use]
     pub fn of_epoch(epoch: u64) -> Self {
-        Self(epoch >> START_OF_LINEAGE_BITS)
+        Self(epoch >> EPOCH_COUNTER_BITS)
     }
 
     /// Returns the generation that results when `replica` runs a recovery.
-    fn next(self, replica: ReplicaId) -> Self {
-        Self((((self.0 >> REPLICA_BITS) + 1) << REPLICA_BITS) | u64::from(replica.0))
+    fn after_recovery_by(self, replica: ReplicaId) -> Self {
+        Self((((self.0 >> REPLICA_ID_BITS) + 1) << REPLICA_ID_BITS) | u64::from(replica.0))
     }
 
     /// Returns the first epoch of this generation, which is higher than every epoch of an earlier generation.
     fn first_epoch(self) -> u64 {
-        self.0 << START_OF_LINEAGE_BITS
+        self.0 << EPOCH_COUNTER_BITS
     }
 }
 
@@ -60,31 +60,48 @@ impl ClusterState {
     ///
     /// # Errors
     /// Fails if one of the nodes is not a member.
-    pub fn recovered(mut self, own: ReplicaId, lost: &BTreeSet<ReplicaId>) -> Result<Self, Refusal> {
-        let is_left = |replica: &ReplicaId| !lost.contains(replica);
+    pub fn recover_majority(
+        mut self,
+        survivor: ReplicaId,
+        lost: &BTreeSet<ReplicaId>,
+    ) -> Result<Self, Refusal> {
+        let has_survived = |replica: &ReplicaId| !lost.contains(replica);
         let mut active = self.nodes.values().filter(|node| node.state == NodeState::Active);
         // The last active node cannot be removed, so activate the survivor first. `Activate` handles a
         // joining survivor, and `SetState` a draining one.
-        if !active.any(|node| is_left(&node.replica)) {
-            self = self.made(&Change::Activate { replica: own })?;
-            self = self.made(&Change::SetState { replica: own, state: NodeState::Active })?;
+        if !active.any(|node| has_survived(&node.replica)) {
+            self = self.apply_or_fail(&Change::Activate { replica: survivor })?;
+            self = self.apply_or_fail(&Change::SetState { replica: survivor, state: NodeState::Active })?;
         }
         for replica in lost {
-            self = self.made(&Change::SetState { replica: *replica, state: NodeState::Removed })?;
+            self = self.apply_or_fail(&Change::SetState { replica: *replica, state: NodeState::Removed })?;
         }
-        self.last_replica_id.0 = self.last_replica_id.0.saturating_add(IDS_SKIPPED).min(REPLICA_ID_MAX);
-        self.layout_version += LAYOUTS_SKIPPED;
+        self.last_replica_id.0 =
+            self.last_replica_id.0.saturating_add(SKIPPED_REPLICA_IDS).min(REPLICA_ID_MAX);
+        self.layout_version += SKIPPED_LAYOUT_VERSIONS;
         if let Some(serving) = &mut self.serving {
-            serving.version += LAYOUTS_SKIPPED;
+            serving.version += SKIPPED_LAYOUT_VERSIONS;
         }
-        self.epoch = Lineage::of_epoch(self.epoch).next(own).first_epoch();
+        self.epoch = RecoveryGeneration::of_epoch(self.epoch).after_recovery_by(survivor).first_epoch();
         Ok(self)
     }
 
-    fn made(self, change: &Change) -> Result<Self, Refusal> {
+    fn apply_or_fail(self, change: &Change) -> Result<Self, Refusal> {
         match self.apply(change) {
             (_, ChangeOutcome::Refused(refusal)) => Err(refusal),
             (state, _) => Ok(state),
         }
+    }
+}
+
+// Deprecated. A type alias cannot stand in for a trait or a constructor.
+#[doc(hidden)]
+pub use self::RecoveryGeneration as Lineage;
+
+impl ClusterState {
+    #[deprecated(note = "renamed to `recover_majority`")]
+    #[doc(hidden)]
+    pub fn recovered(self, survivor: ReplicaId, lost: &BTreeSet<ReplicaId>) -> Result<Self, Refusal> {
+        self.recover_majority(survivor, lost)
     }
 }

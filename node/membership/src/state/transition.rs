@@ -16,7 +16,7 @@ use crate::{ChangeOutcome, NodeState, Refusal};
 
 /// The layout that keeps serving requests while nodes sync the data for a newer layout.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Serving {
+pub struct ServingLayout {
     /// The version of the serving layout.
     pub version: u64,
     /// The nodes that the serving layout was computed from. Nodes that have since been removed no longer
@@ -27,7 +27,7 @@ pub struct Serving {
 }
 
 impl ClusterState {
-    pub(super) fn compute(&self, version: u64, nodes: &[LayoutNode]) -> Layout {
+    pub(super) fn compute_layout(&self, version: u64, nodes: &[LayoutNode]) -> Layout {
         Layout::compute(version, self.partition_count, self.replicas_per_region, nodes)
     }
 
@@ -36,21 +36,21 @@ impl ClusterState {
     }
 
     /// Returns the nodes in the serving layout that have since been removed.
-    pub(super) fn fenced(&self) -> BTreeSet<ReplicaId> {
+    pub(super) fn removed_serving_nodes(&self) -> BTreeSet<ReplicaId> {
         let nodes = self.serving.iter().flat_map(|serving| &serving.nodes).map(|node| node.replica);
         nodes.filter(|replica| self.is_removed(*replica)).collect()
     }
 
     /// Starts or restarts rebalancing after the active nodes changed or a serving node was removed. `before`
     /// lists the nodes that were active before the change.
-    pub(super) fn begin_transition(&mut self, before: Vec<LayoutNode>) {
+    pub(super) fn begin_rebalancing(&mut self, before: Vec<LayoutNode>) {
         // If rebalancing is already in progress, the same old layout keeps serving, but the sync reports are
         // discarded.
         let (version, nodes) = match self.serving.take() {
             Some(serving) => (serving.version, serving.nodes),
             None => (self.layout_version, before),
         };
-        let mut serving = Serving { version, nodes, synced: BTreeSet::new() };
+        let mut serving = ServingLayout { version, nodes, synced: BTreeSet::new() };
         // Give the serving layout a new version too. Clients accept only newer layouts, and they must learn
         // that a node was removed.
         if serving.nodes.iter().any(|node| self.is_removed(node.replica)) {
@@ -62,18 +62,18 @@ impl ClusterState {
     }
 
     /// Switches to the newest layout if every node has finished syncing it.
-    pub(super) fn end_transition(&mut self) {
+    pub(super) fn finish_rebalancing_if_synced(&mut self) {
         if self.serving.is_some() && self.layout().next.is_some_and(|next| next.unsynced.is_empty()) {
             self.serving = None;
         }
     }
 
-    pub(super) fn synced(
+    pub(super) fn record_synced(
         &mut self,
         replica: ReplicaId,
         layout_version: u64,
     ) -> Result<ChangeOutcome, Refusal> {
-        self.living(replica)?;
+        self.member_mut(replica)?;
         // Ignore a report for an older layout, because it does not prove that the node has synced the newest
         // one.
         if let Some(serving) = self.serving.as_mut().filter(|_| layout_version == self.layout_version) {
@@ -82,3 +82,7 @@ impl ClusterState {
         Ok(ChangeOutcome::Done)
     }
 }
+
+#[deprecated(note = "renamed to `ServingLayout`")]
+#[doc(hidden)]
+pub type Serving = ServingLayout;

@@ -1,80 +1,84 @@
 use sojourn_model::session::ReplicaId;
 
-use super::cluster::{active, cluster, leader_of};
-use super::harness::Machine;
+use super::cluster::{active_count, leader_index, start_cluster};
+use super::harness::TestNode;
 use crate::{Change, NodeState};
 
-fn move_away(machine: &mut Machine) {
-    machine.local.advertise = format!("{}-moved:7000", machine.local.name);
+fn change_address(machine: &mut TestNode) {
+    machine.local_node.advertise = format!("{}-moved:7000", machine.local_node.name);
 }
 
 /// Asserts that the cluster commits changes, and that every node learns of the changes and of all current
 /// addresses.
-async fn works(machines: &[Machine]) {
+async fn assert_cluster_converges(machines: &[TestNode]) {
     let drain = |state| Change::SetState { replica: ReplicaId(2), state };
     for state in [NodeState::Draining, NodeState::Active] {
-        let mut made = machines[3].members().propose(&drain(state)).await;
+        let mut outcome = machines[3].membership().propose(&drain(state)).await;
         for _ in 0..10 {
-            if made.is_ok() {
+            if outcome.is_ok() {
                 break;
             }
-            made = machines[3].members().propose(&drain(state)).await;
+            outcome = machines[3].membership().propose(&drain(state)).await;
         }
-        made.unwrap();
+        outcome.unwrap();
         for machine in machines {
-            machine.until("told", |view| view.nodes[&ReplicaId(2)].state == state).await;
+            machine.wait_until("told", |view| view.nodes[&ReplicaId(2)].state == state).await;
         }
     }
     for machine in machines {
-        let at = |of: &Machine| (of.members().replica_id(), of.local.advertise.clone());
+        let id_and_address =
+            |member: &TestNode| (member.membership().replica_id(), member.local_node.advertise.clone());
         let known = |view: &crate::Membership| {
-            machines.iter().map(at).all(|(replica, address)| view.nodes[&replica].address == address)
+            machines
+                .iter()
+                .map(id_and_address)
+                .all(|(replica, address)| view.nodes[&replica].address == address)
         };
-        machine.until("aware of all addresses", known).await;
+        machine.wait_until("aware of all addresses", known).await;
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn most_voters_are_found_at_new_addresses_by_the_leader_that_stayed() {
-    let mut machines = cluster(5, 5).await;
-    let leader = leader_of(&machines);
+async fn leader_finds_majority_of_voters_at_new_addresses() {
+    let mut machines = start_cluster(5, 5).await;
+    let leader = leader_index(&machines);
     let moved: Vec<usize> = (0..5).filter(|index| *index != leader).take(3).collect();
     for index in &moved {
         machines[*index].stop().await;
-        move_away(&mut machines[*index]);
+        change_address(&mut machines[*index]);
     }
     for index in &moved {
         machines[*index].start().await.unwrap();
     }
-    works(&machines).await;
+    assert_cluster_converges(&machines).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn all_nodes_find_each_other_at_new_addresses_through_one_seed() {
-    let mut machines = cluster(5, 5).await;
+    let mut machines = start_cluster(5, 5).await;
     for machine in &mut machines {
         machine.stop().await;
-        move_away(machine);
-        machine.local.seeds = vec!["eu-1-moved:7000".to_owned()];
+        change_address(machine);
+        machine.local_node.seeds = vec!["eu-1-moved:7000".to_owned()];
     }
     for machine in &mut machines {
         machine.start().await.unwrap();
-        assert_eq!(active(&machine.members().current()), 5);
+        assert_eq!(active_count(&machine.membership().current()), 5);
     }
-    works(&machines).await;
+    assert_cluster_converges(&machines).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_was_away_hears_where_the_others_have_gone() {
-    let mut machines = cluster(5, 5).await;
+async fn restarted_node_learns_new_addresses_of_peers() {
+    let mut machines = start_cluster(5, 5).await;
     machines[4].stop().await;
     for index in [0, 1, 2] {
         machines[index].stop().await;
-        move_away(&mut machines[index]);
+        change_address(&mut machines[index]);
         machines[index].start().await.unwrap();
     }
     // The node has no seeds, and only one of its saved addresses is still correct.
-    machines[4].local.seeds.clear();
+    machines[4].local_node.seeds.clear();
     machines[4].start().await.unwrap();
-    works(&machines).await;
+    assert_cluster_converges(&machines).await;
 }

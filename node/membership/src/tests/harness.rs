@@ -26,52 +26,52 @@ use crate::*;
 
 /// An in-memory network that routes connections to test nodes by address.
 #[derive(Default)]
-pub(super) struct Switchboard {
-    doors: Mutex<BTreeMap<String, mpsc::UnboundedSender<io::Result<Pipe>>>>,
-    machines: Mutex<u64>,
+pub(super) struct TestNetwork {
+    listeners: Mutex<BTreeMap<String, mpsc::UnboundedSender<io::Result<ServerStream>>>>,
+    node_count: Mutex<u64>,
     /// The addresses whose inbound connections fail with a connection reset.
-    closed: Mutex<BTreeSet<String>>,
+    blocked_addresses: Mutex<BTreeSet<String>>,
 }
 
-impl Switchboard {
+impl TestNetwork {
     /// Blocks all inbound connections to `address`. The node at that address can still connect to other
     /// nodes.
-    pub(super) fn close(&self, address: &str) {
-        self.doors.lock().remove(address);
-        self.closed.lock().insert(address.to_owned());
+    pub(super) fn block_inbound(&self, address: &str) {
+        self.listeners.lock().remove(address);
+        self.blocked_addresses.lock().insert(address.to_owned());
     }
 }
 
 /// The server side of an in-memory connection.
-pub(super) struct Pipe {
+pub(super) struct ServerStream {
     stream: DuplexStream,
-    identity: PeerIdentity,
-    to: String,
-    board: Arc<Switchboard>,
+    client_identity: PeerIdentity,
+    server_address: String,
+    network: Arc<TestNetwork>,
 }
 
-impl Connected for Pipe {
+impl Connected for ServerStream {
     type ConnectInfo = PeerIdentity;
 
     fn connect_info(&self) -> PeerIdentity {
-        self.identity.clone()
+        self.client_identity.clone()
     }
 }
 
-impl AsyncRead for Pipe {
+impl AsyncRead for ServerStream {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        if self.board.closed.lock().contains(&self.to) {
+        if self.network.blocked_addresses.lock().contains(&self.server_address) {
             return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
         }
         Pin::new(&mut self.stream).poll_read(context, buffer)
     }
 }
 
-impl AsyncWrite for Pipe {
+impl AsyncWrite for ServerStream {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -90,29 +90,36 @@ impl AsyncWrite for Pipe {
 }
 
 pub(super) struct TestChannels {
-    pub(super) board: Arc<Switchboard>,
+    pub(super) network: Arc<TestNetwork>,
     pub(super) identity: PeerIdentity,
-    pub(super) open: Mutex<BTreeMap<(String, PeerExpectation), Channel>>,
+    pub(super) open_channels: Mutex<BTreeMap<(String, PeerExpectation), Channel>>,
 }
 
 impl PeerChannels for TestChannels {
     fn forget(&self, _: &str, _: &PeerExpectation) {}
 
     fn channel(&self, address: &str, expect: PeerExpectation) -> Channel {
-        let (board, identity, to) = (self.board.clone(), self.identity.clone(), address.to_owned());
+        let board = self.network.clone();
+        let identity = self.identity.clone();
+        let to = address.to_owned();
         let connect = move |_: Uri| {
-            let door = board.doors.lock().get(&to).cloned();
-            let (near, stream) = duplex(64 << 10);
-            let pipe = Pipe { stream, identity: identity.clone(), to: to.clone(), board: board.clone() };
-            let taken = door.is_some_and(|door| door.send(Ok(pipe)).is_ok());
-            std::future::ready(match taken {
-                true => Ok(TokioIo::new(near)),
+            let listener = board.listeners.lock().get(&to).cloned();
+            let (client_stream, stream) = duplex(64 << 10);
+            let pipe = ServerStream {
+                stream,
+                client_identity: identity.clone(),
+                server_address: to.clone(),
+                network: board.clone(),
+            };
+            let is_accepted = listener.is_some_and(|listener| listener.send(Ok(pipe)).is_ok());
+            std::future::ready(match is_accepted {
+                true => Ok(TokioIo::new(client_stream)),
                 false => Err(io::Error::from(io::ErrorKind::ConnectionRefused)),
             })
         };
         let open =
             || Endpoint::from_static("http://peer").connect_with_connector_lazy(tower::service_fn(connect));
-        self.open.lock().entry((address.to_owned(), expect)).or_insert_with(open).clone()
+        self.open_channels.lock().entry((address.to_owned(), expect)).or_insert_with(open).clone()
     }
 }
 
@@ -143,7 +150,7 @@ impl Spawn for TestSpawn {
 }
 
 #[allow(clippy::disallowed_methods, reason = "tokio's time is under control in tests")]
-pub(super) fn environment(seed: u64) -> Environment {
+pub(super) fn test_environment(seed: u64) -> Environment {
     Environment {
         clock: Arc::new(TestClock(tokio::time::Instant::now())),
         rng: SharedRng::from_seed(seed),
@@ -153,23 +160,23 @@ pub(super) fn environment(seed: u64) -> Environment {
 }
 
 /// Returns a cluster key fingerprint that consists of `byte` repeated.
-pub(super) fn key(byte: u8) -> KeyFingerprint {
+pub(super) fn test_fingerprint(byte: u8) -> KeyFingerprint {
     KeyFingerprint::from_bytes(&[byte; 8]).unwrap()
 }
 
 /// A test node that can be stopped and restarted with the same simulated disk.
-pub(super) struct Machine {
-    pub(super) local: LocalNode,
+pub(super) struct TestNode {
+    pub(super) local_node: LocalNode,
     pub(super) config: MembershipConfig,
     pub(super) disk: SimDisk,
-    pub(super) board: Arc<Switchboard>,
-    pub(super) seed: u64,
-    running: Option<(Members, CancellationToken)>,
+    pub(super) network: Arc<TestNetwork>,
+    pub(super) rng_seed: u64,
+    running: Option<(MembershipHandle, CancellationToken)>,
 }
 
-impl Machine {
-    pub(super) fn new(board: &Arc<Switchboard>, name: &str, region: &str) -> Self {
-        let local = LocalNode {
+impl TestNode {
+    pub(super) fn new(network: &Arc<TestNetwork>, name: &str, region: &str) -> Self {
+        let local_node = LocalNode {
             zone: String::new(),
             cluster_id: "dev".to_owned(),
             name: name.to_owned(),
@@ -179,22 +186,22 @@ impl Machine {
             bootstrap: name == "eu-1",
             bootstrap_wait: Some(Duration::from_secs(2)),
             seeds: vec!["eu-1:7000".to_owned(), "us-1:7000".to_owned()],
-            key_fingerprint: Some(key(1)),
+            key_fingerprint: Some(test_fingerprint(1)),
             key_file: "cluster.key".to_owned(),
         };
-        let mut machines = board.machines.lock();
+        let mut machines = network.node_count.lock();
         *machines += 1;
-        let seed = *machines * 1000;
+        let rng_seed = *machines * 1000;
         drop(machines);
         let config = MembershipConfig { partition_count: 16, ..MembershipConfig::default() };
-        Self { local, config, disk: SimDisk::new(), board: board.clone(), seed, running: None }
+        Self { local_node, config, disk: SimDisk::new(), network: network.clone(), rng_seed, running: None }
     }
 
     /// Serves `routes` at this node's address, replacing any previous listener. Returns a token that stops
     /// the server.
     fn serve(&self, routes: Routes) -> CancellationToken {
-        let (door, connections) = mpsc::unbounded_channel();
-        self.board.doors.lock().insert(self.local.advertise.clone(), door);
+        let (listener, connections) = mpsc::unbounded_channel();
+        self.network.listeners.lock().insert(self.local_node.advertise.clone(), listener);
         let stop = CancellationToken::new();
         let connections = UnboundedReceiverStream::new(connections);
         let stopped = stop.clone().cancelled_owned();
@@ -204,11 +211,11 @@ impl Machine {
     }
 
     pub(super) async fn start(&mut self) -> Result<(), MembershipError> {
-        self.seed += 1;
-        let lobby = Lobby::default();
-        let early = self.serve(Routes::new(lobby.service()));
-        let started = self.enter(&lobby).await;
-        early.cancel();
+        self.rng_seed += 1;
+        let startup_service = StartupService::default();
+        let startup_server = self.serve(Routes::new(startup_service.service()));
+        let started = self.start_membership(&startup_service).await;
+        startup_server.cancel();
         match started {
             Ok(members) => {
                 let stop = self.serve(Routes::new(members.service()));
@@ -216,32 +223,45 @@ impl Machine {
                 Ok(())
             }
             Err(error) => {
-                self.board.doors.lock().remove(&self.local.advertise);
+                self.network.listeners.lock().remove(&self.local_node.advertise);
                 Err(error)
             }
         }
     }
 
-    async fn enter(&self, lobby: &Lobby) -> Result<Members, MembershipError> {
+    async fn start_membership(
+        &self,
+        startup_service: &StartupService,
+    ) -> Result<MembershipHandle, MembershipError> {
         let identity =
-            PeerIdentity::Node { name: self.local.name.clone(), region: self.local.region.clone() };
-        let channels = TestChannels { board: self.board.clone(), identity, open: Mutex::default() };
+            PeerIdentity::Node { name: self.local_node.name.clone(), region: self.local_node.region.clone() };
+        let channels =
+            TestChannels { network: self.network.clone(), identity, open_channels: Mutex::default() };
         let store = Arc::new(self.disk.open());
-        let (local, config) = (self.local.clone(), self.config.clone());
-        Members::start(local, config, store, environment(self.seed), Arc::new(channels), lobby).await
+        let local = self.local_node.clone();
+        let config = self.config.clone();
+        MembershipHandle::start(
+            local,
+            config,
+            store,
+            test_environment(self.rng_seed),
+            Arc::new(channels),
+            startup_service,
+        )
+        .await
     }
 
     pub(super) fn is_running(&self) -> bool {
         self.running.is_some()
     }
 
-    pub(super) fn members(&self) -> &Members {
+    pub(super) fn membership(&self) -> &MembershipHandle {
         &self.running.as_ref().expect("the machine runs").0
     }
 
     pub(super) async fn stop(&mut self) {
         if let Some((members, stop)) = self.running.take() {
-            self.board.doors.lock().remove(&self.local.advertise);
+            self.network.listeners.lock().remove(&self.local_node.advertise);
             stop.cancel();
             members.shutdown().await;
         }
@@ -249,12 +269,16 @@ impl Machine {
 
     /// Waits until this node's view satisfies `predicate`, and returns the view. Panics after two simulated
     /// minutes.
-    pub(super) async fn until(&self, what: &str, wanted: impl Fn(&Membership) -> bool) -> Arc<Membership> {
-        let mut watch = self.members().watch();
-        let seen = tokio::time::timeout(Duration::from_secs(120), watch.wait_for(|view| wanted(view)));
+    pub(super) async fn wait_until(
+        &self,
+        what: &str,
+        predicate: impl Fn(&Membership) -> bool,
+    ) -> Arc<Membership> {
+        let mut watch = self.membership().watch();
+        let seen = tokio::time::timeout(Duration::from_secs(120), watch.wait_for(|view| predicate(view)));
         match seen.await {
             Ok(view) => view.expect("the membership runs").clone(),
-            Err(_) => panic!("{}: never {what}: {:?}", self.local.name, self.members().current()),
+            Err(_) => panic!("{}: never {what}: {:?}", self.local_node.name, self.membership().current()),
         }
     }
 }

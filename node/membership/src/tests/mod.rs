@@ -1,10 +1,10 @@
 //! Tests that run whole clusters in one process, with real gRPC over in-memory streams and a paused clock.
 
 mod addresses;
-mod callers;
+mod authentication;
+mod bootstrap;
 mod cluster;
 mod cluster_key;
-mod founding;
 mod harness;
 mod recovery;
 mod removal;

@@ -6,26 +6,26 @@ use openraft::{CommittedLeaderId, EntryPayload, RaftLogReader};
 use sojourn_storage::store::keys::RaftKey;
 use sojourn_storage::store::{Batch, SimDisk, Store, StoreError, Tree};
 
-use super::cluster::cluster;
-use super::harness::environment;
+use super::cluster::start_cluster;
+use super::harness::test_environment;
 use crate::disk::{self, Disk};
 use crate::log_store::LogStore;
 use crate::raft_types::{Entry, LogId, StorageError, TypeConfig};
 use crate::state_machine::StateMachine;
 
-struct Builder;
+struct TestStoreBuilder;
 
-impl StoreBuilder<TypeConfig, LogStore, StateMachine> for Builder {
+impl StoreBuilder<TypeConfig, LogStore, StateMachine> for TestStoreBuilder {
     async fn build(&self) -> Result<((), LogStore, StateMachine), StorageError> {
-        let disk = Disk::new(Arc::new(SimDisk::new().open()), environment(1).spawn);
+        let disk = Disk::new(Arc::new(SimDisk::new().open()), test_environment(1).spawn);
         let (machine, _) = StateMachine::open(disk.clone()).await.unwrap();
         Ok(((), LogStore::new(disk), machine))
     }
 }
 
 #[tokio::test]
-async fn entries_behind_a_purge_are_not_sent_as_if_they_were_the_first() {
-    let disk = Disk::new(Arc::new(SimDisk::new().open()), environment(1).spawn);
+async fn returns_no_entries_if_range_start_was_purged() {
+    let disk = Disk::new(Arc::new(SimDisk::new().open()), test_environment(1).spawn);
     let entry = |index| {
         let log_id = LogId::new(CommittedLeaderId::new(3, 1), index);
         Entry { log_id, payload: EntryPayload::Blank }
@@ -41,9 +41,9 @@ async fn entries_behind_a_purge_are_not_sent_as_if_they_were_the_first() {
 }
 
 #[tokio::test]
-async fn who_follows_the_disk_learns_of_a_failure_under_any_work() {
-    type Work = fn(&dyn Store) -> Result<(), StoreError>;
-    let works: [Work; 5] = [
+async fn reports_disk_failure_from_any_store_operation() {
+    type StoreOperation = fn(&dyn Store) -> Result<(), StoreError>;
+    let works: [StoreOperation; 5] = [
         |store| store.get(Tree::Raft, b"key").map(drop),
         |store| store.last_before(Tree::Raft, b"key").map(drop),
         |store| store.scan(Tree::Raft, b"a", b"b", 1).map(drop),
@@ -52,23 +52,24 @@ async fn who_follows_the_disk_learns_of_a_failure_under_any_work() {
     ];
     for work in works {
         let sim = SimDisk::new();
-        let disk = Disk::new(Arc::new(sim.open()), environment(1).spawn);
-        let damaged = |_: &dyn Store| Err::<(), _>(disk::decode::<Entry>(b"no entry").unwrap_err());
+        let disk = Disk::new(Arc::new(sim.open()), test_environment(1).spawn);
+        let read_corrupt_value =
+            |_: &dyn Store| Err::<(), _>(disk::decode::<Entry>(b"no entry").unwrap_err());
         disk.run(work).await.unwrap();
-        disk.run(damaged).await.unwrap_err();
-        assert!(disk.failed().now_or_never().is_none(), "a damaged value says nothing of others");
+        disk.run(read_corrupt_value).await.unwrap_err();
+        assert!(disk.wait_for_failure().now_or_never().is_none(), "a damaged value says nothing of others");
         sim.set_failing(true);
         disk.clone().run(work).await.unwrap_err();
         sim.set_failing(false);
         disk.run(work).await.unwrap();
-        assert!(disk.failed().now_or_never().is_some(), "what failed once is not trusted again");
+        assert!(disk.wait_for_failure().now_or_never().is_some(), "what failed once is not trusted again");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_look_at_the_end_of_rafts_log_tells_that_the_disk_has_failed() {
-    let machines = cluster(1, 1).await;
-    let members = machines[0].members();
+async fn failed_log_end_read_reports_disk_failure() {
+    let machines = start_cluster(1, 1).await;
+    let members = machines[0].membership();
     members.log_end().await.unwrap();
     assert!(members.disk_failed().now_or_never().is_none());
     machines[0].disk.set_failing(true);
@@ -77,6 +78,6 @@ async fn a_look_at_the_end_of_rafts_log_tells_that_the_disk_has_failed() {
 }
 
 #[test]
-fn the_storage_keeps_rafts_contract() {
-    Suite::test_all(Builder).unwrap();
+fn passes_openraft_storage_test_suite() {
+    Suite::test_all(TestStoreBuilder).unwrap();
 }

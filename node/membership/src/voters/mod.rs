@@ -26,17 +26,18 @@ pub fn desired_voters(nodes: &BTreeMap<ReplicaId, Node>, voters_max: u32) -> BTr
     }
     regions.values_mut().for_each(|region| region.sort_unstable());
     let active = regions.values().map(Vec::len).sum();
-    let mut turns: Vec<Vec<(usize, ReplicaId)>> = regions.into_values().collect();
+    let mut region_queues: Vec<Vec<(usize, ReplicaId)>> = regions.into_values().collect();
     // Replica IDs increase over time, so this sorts the regions by their oldest active node.
-    turns.sort();
-    let rounds = turns.iter().map(Vec::len).max().unwrap_or(0);
-    let in_turn = (0..rounds).flat_map(|round| turns.iter().filter_map(move |region| region.get(round)));
-    in_turn.map(|(_, replica)| *replica).take(odd_at_most(active, voters_max)).collect()
+    region_queues.sort();
+    let rounds = region_queues.iter().map(Vec::len).max().unwrap_or(0);
+    let round_robin =
+        (0..rounds).flat_map(|round| region_queues.iter().filter_map(move |region| region.get(round)));
+    round_robin.map(|(_, replica)| *replica).take(voter_count(active, voters_max)).collect()
 }
 
 /// Returns the largest odd number that does not exceed `active`, `voters_max` or 7. Returns 0 if no node is
 /// active.
-fn odd_at_most(active: usize, voters_max: u32) -> usize {
+fn voter_count(active: usize, voters_max: u32) -> usize {
     let allowed = active.min(usize::try_from(voters_max).unwrap_or(usize::MAX)).min(7);
     match allowed {
         0 => 0,

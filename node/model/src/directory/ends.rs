@@ -5,25 +5,25 @@
 use std::sync::Arc;
 
 use super::policy::Policy;
-use super::principal::{ended_by_name, kept_by, logouts, name_in};
+use super::principal::{exempt_session, individually_ended_sessions, logout_ids, principal_name_and_time};
 use crate::session::{Dot, Key, Session};
 
 /// The sessions that were ended by one write to a principal or policy.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Ends {
+pub struct EndedSessions {
     /// The principal whose sessions ended. Empty for a namespace logout, which affects all principals.
     pub principal: Arc<str>,
     /// The time of the write according to its origin's clock, in milliseconds since the Unix epoch.
     pub at_ms: u64,
     /// Set if the write was a global logout or a namespace logout.
-    pub everywhere: Option<Everywhere>,
+    pub everywhere: Option<GlobalLogout>,
     /// The sessions that were ended individually, each with the reason.
     pub by_name: Vec<(Key, Arc<str>)>,
 }
 
 /// A logout that ends all sessions of a principal or namespace, optionally except one.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Everywhere {
+pub struct GlobalLogout {
     /// The session that is exempt from the logout, if any.
     pub kept: Option<Key>,
 }
@@ -33,67 +33,94 @@ pub struct Everywhere {
 ///
 /// Returns `None` if the write ended no sessions.
 #[must_use]
-pub fn ends(fragment: &Session, dot: Dot) -> Option<Ends> {
+pub fn ended_sessions(fragment: &Session, dot: Dot) -> Option<EndedSessions> {
     let body = fragment.body()?;
-    if let Some(at_ms) = Policy::ended_sessions_at_ms(body, dot) {
-        let everywhere = Some(Everywhere { kept: None });
-        return Some(Ends { principal: "".into(), at_ms, everywhere, by_name: Vec::new() });
+    if let Some(at_ms) = Policy::namespace_logout_time_ms(body, dot) {
+        let everywhere = Some(GlobalLogout { kept: None });
+        return Some(EndedSessions { principal: "".into(), at_ms, everywhere, by_name: Vec::new() });
     }
-    let by_name = ended_by_name(body);
-    let mut logouts = logouts(body);
-    let everywhere = logouts.next().map(|logout| Everywhere { kept: kept_by(body, logout) });
+    let by_name = individually_ended_sessions(body);
+    let mut logouts = logout_ids(body);
+    let everywhere = logouts.next().map(|logout| GlobalLogout { kept: exempt_session(body, logout) });
     if everywhere.is_none() && by_name.is_empty() {
         return None;
     }
-    let (principal, at_ms) = name_in(body, dot)?;
-    Some(Ends { principal, at_ms, everywhere, by_name })
+    let (principal, at_ms) = principal_name_and_time(body, dot)?;
+    Some(EndedSessions { principal, at_ms, everywhere, by_name })
+}
+
+#[deprecated(note = "renamed to `EndedSessions`")]
+#[doc(hidden)]
+pub type Ends = EndedSessions;
+
+#[deprecated(note = "renamed to `GlobalLogout`")]
+#[doc(hidden)]
+pub type Everywhere = GlobalLogout;
+
+#[deprecated(note = "renamed to `ended_sessions`")]
+#[doc(hidden)]
+pub fn ends(fragment: &Session, dot: Dot) -> Option<EndedSessions> {
+    ended_sessions(fragment, dot)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::command::Changes;
-    use crate::directory::testing::write;
-    use crate::directory::{Entry, Principal};
-    use crate::step::testing::{dot, logged};
+    use crate::directory::testing::apply_changes;
+    use crate::directory::{Principal, SessionListEntry};
+    use crate::step::testing::{dot, round_trip_fragment};
 
     const NOW_MS: u64 = 1_800_000_000_000;
 
     /// Applies `changes` to `record`, and returns the ended sessions that the change feed would derive from
     /// the log entry.
-    fn told(record: &mut Option<Session>, seq: u64, changes: Changes) -> Option<Ends> {
+    fn apply_and_find_ended(
+        record: &mut Option<Session>,
+        seq: u64,
+        changes: Changes,
+    ) -> Option<EndedSessions> {
         let dot = dot(3, seq);
-        let done = write(record, Principal::named(changes, "ada"), dot, NOW_MS + seq);
-        let fragment = logged(&done.fragment?);
-        ends(&fragment, dot)
+        let step = apply_changes(record, Principal::with_principal_name(changes, "ada"), dot, NOW_MS + seq);
+        let fragment = round_trip_fragment(&step.fragment?);
+        ended_sessions(&fragment, dot)
     }
 
-    fn entry(number: u8) -> Entry {
+    fn entry(number: u8) -> SessionListEntry {
         let login_ms = NOW_MS + u64::from(number);
         let key = Key([number; 16]);
-        Entry { login_ms, key, deadline_ms: NOW_MS + 900_000, region: "eu".into(), device: "".into() }
+        SessionListEntry {
+            login_ms,
+            key,
+            deadline_ms: NOW_MS + 900_000,
+            region: "eu".into(),
+            device: "".into(),
+        }
     }
 
     #[test]
-    fn each_end_is_told_once_with_the_name_and_the_time() {
+    fn reports_each_ended_session_once_with_principal_and_time() {
         let mut record = None;
         for number in 1..3 {
-            let listed = Principal::of(&record).login(&entry(number), 2, &[], NOW_MS);
-            assert!(told(&mut record, number.into(), listed).is_none(), "a login ends nothing");
+            let listed = Principal::from_records(&record).record_login(&entry(number), 2, &[], NOW_MS);
+            assert!(
+                apply_and_find_ended(&mut record, number.into(), listed).is_none(),
+                "a login ends nothing"
+            );
         }
-        let one_too_many = Principal::of(&record).login(&entry(3), 2, &[], NOW_MS);
-        let ends = told(&mut record, 3, one_too_many).unwrap();
+        let one_too_many = Principal::from_records(&record).record_login(&entry(3), 2, &[], NOW_MS);
+        let ends = apply_and_find_ended(&mut record, 3, one_too_many).unwrap();
         assert_eq!((&*ends.principal, ends.at_ms), ("ada", NOW_MS + 3));
         assert!(ends.everywhere.is_none() && ends.by_name == [(Key([1; 16]), "sessions_max".into())]);
 
-        let end = Principal::of(&record).end(&Key([2; 16]), "stolen", 2, NOW_MS);
-        let by_name = told(&mut record, 4, end).unwrap();
+        let end = Principal::from_records(&record).end_session(&Key([2; 16]), "stolen", 2, NOW_MS);
+        let by_name = apply_and_find_ended(&mut record, 4, end).unwrap();
         assert!(by_name.everywhere.is_none() && by_name.by_name == [(Key([2; 16]), "stolen".into())]);
 
         for (seq, kept) in [(5, None), (6, Some(Key([3; 16])))] {
             let logout = [u8::try_from(seq).unwrap(); 16];
-            let changes = Principal::of(&record).log_out_everywhere(logout, kept.as_ref());
-            let all = told(&mut record, seq, changes).unwrap();
+            let changes = Principal::from_records(&record).log_out_everywhere(logout, kept.as_ref());
+            let all = apply_and_find_ended(&mut record, seq, changes).unwrap();
             assert_eq!(
                 (all.at_ms, all.by_name.len()),
                 (NOW_MS + seq, 0),
@@ -104,12 +131,12 @@ mod tests {
     }
 
     #[test]
-    fn a_policy_ends_nothing_until_it_ends_the_namespace() {
+    fn policy_write_ends_sessions_only_on_namespace_logout() {
         let policy = Policy { absolute_timeout_ms: Some(5_000), ..Policy::default() };
         let mut record = None;
-        assert!(told(&mut record, 1, policy.changes()).is_none());
-        let all = told(&mut record, 2, Policy::end_sessions(NOW_MS)).unwrap();
+        assert!(apply_and_find_ended(&mut record, 1, policy.to_changes()).is_none());
+        let all = apply_and_find_ended(&mut record, 2, Policy::end_sessions(NOW_MS)).unwrap();
         assert!(all.everywhere.is_some() && all.principal.is_empty() && all.at_ms == NOW_MS + 2);
-        assert!(told(&mut record, 3, policy.changes()).is_none());
+        assert!(apply_and_find_ended(&mut record, 3, policy.to_changes()).is_none());
     }
 }

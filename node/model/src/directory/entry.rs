@@ -13,7 +13,7 @@ use crate::session::Key;
 ///
 /// The encoding starts with the login time, so encoded entries sort by login time.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Entry {
+pub struct SessionListEntry {
     /// The login time, in milliseconds since the Unix epoch.
     pub login_ms: u64,
     /// The session key.
@@ -26,7 +26,7 @@ pub struct Entry {
     pub device: Arc<str>,
 }
 
-impl fmt::Debug for Entry {
+impl fmt::Debug for SessionListEntry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         // The device name is user data, so it must not be logged.
         f.debug_struct("Entry")
@@ -36,17 +36,20 @@ impl fmt::Debug for Entry {
     }
 }
 
-const HEAD_BYTES: usize = 8 + 16 + 8;
+const HEADER_BYTES: usize = 8 + 16 + 8;
 
 /// The fixed-size fields of a [`SessionListEntry`], which can be decoded without allocating.
 #[derive(Clone, Copy)]
-pub struct EntryHead {
+pub struct SessionListEntryHeader {
+    /// When the session logged in, in milliseconds since the Unix epoch.
     pub login_ms: u64,
+    /// The session's key.
     pub key: Key,
+    /// When the session ends at the latest, in milliseconds since the Unix epoch.
     pub deadline_ms: u64,
 }
 
-impl EntryHead {
+impl SessionListEntryHeader {
     pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
         let (login_ms, rest) = bytes.split_first_chunk::<8>()?;
         let (key, rest) = rest.split_first_chunk::<16>()?;
@@ -55,11 +58,11 @@ impl EntryHead {
     }
 }
 
-impl Entry {
+impl SessionListEntry {
     /// Encodes the entry for storage as a set member in the principal's record.
     #[must_use]
     pub fn encode(&self) -> Bytes {
-        let mut bytes = Vec::with_capacity(HEAD_BYTES + 1 + self.region.len() + self.device.len());
+        let mut bytes = Vec::with_capacity(HEADER_BYTES + 1 + self.region.len() + self.device.len());
         bytes.extend(self.login_ms.to_be_bytes());
         bytes.extend(self.key.0);
         bytes.extend(self.deadline_ms.to_be_bytes());
@@ -72,11 +75,15 @@ impl Entry {
     /// Decodes an entry from a set member. Returns `None` if the bytes are malformed.
     #[must_use]
     pub fn decode(bytes: &[u8]) -> Option<Self> {
-        let EntryHead { login_ms, key, deadline_ms } = EntryHead::decode(bytes)?;
-        let (region, device) = std::str::from_utf8(bytes.get(HEAD_BYTES..)?).ok()?.split_once('\0')?;
+        let SessionListEntryHeader { login_ms, key, deadline_ms } = SessionListEntryHeader::decode(bytes)?;
+        let (region, device) = std::str::from_utf8(bytes.get(HEADER_BYTES..)?).ok()?.split_once('\0')?;
         Some(Self { login_ms, key, deadline_ms, region: region.into(), device: device.into() })
     }
 }
+
+#[deprecated(note = "renamed to `SessionListEntry`")]
+#[doc(hidden)]
+pub type Entry = SessionListEntry;
 
 #[cfg(test)]
 mod tests {
@@ -89,15 +96,15 @@ mod tests {
         fn entries_round_trip(
             login_ms: u64, key: [u8; 16], deadline_ms: u64, region in "[a-z0-9-]{1,12}", device in ".{0,40}",
         ) {
-            let entry = Entry {
+            let entry = SessionListEntry {
                 login_ms, key: Key(key), deadline_ms, region: region.into(), device: device.into(),
             };
-            prop_assert_eq!(Entry::decode(&entry.encode()), Some(entry));
+            prop_assert_eq!(SessionListEntry::decode(&entry.encode()), Some(entry));
         }
 
         #[test]
-        fn arbitrary_bytes_never_panic(bytes: Vec<u8>) {
-            let _ = Entry::decode(&bytes);
+        fn fuzz_arbitrary_bytes_never_panic(bytes: Vec<u8>) {
+            let _ = SessionListEntry::decode(&bytes);
         }
     }
 }

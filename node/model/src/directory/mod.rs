@@ -13,7 +13,16 @@ pub mod principal;
 #[cfg(test)]
 mod testing;
 
-pub use ends::{Ends, ends};
-pub use entry::Entry;
+pub use ends::{EndedSessions, ended_sessions};
+pub use entry::SessionListEntry;
 pub use policy::{OnSessionsMax, Policy};
-pub use principal::{Ended, Principal};
+pub use principal::{Principal, SessionEndCause};
+
+// Former names of the items above.
+#[allow(deprecated, reason = "released paths keep working")]
+#[doc(hidden)]
+pub use {
+    self::ends::{Ends, ends},
+    self::entry::Entry,
+    self::principal::Ended,
+};

@@ -19,20 +19,20 @@ use crate::session::{Key, SessionView};
 pub const PERIOD_MS: u64 = TIMEOUT_MS_CEILING;
 
 /// A generous upper bound on how far a writer's clock can be ahead of a reader's, in milliseconds.
-const AHEAD_MS: u64 = 60_000;
+const CLOCK_SKEW_MS_MAX: u64 = 60_000;
 
-const KIND: &str = "principal";
+const RECORD_KIND: &str = "principal";
 
 /// Returns whether a session must be listed in its principal's current record: it is open-ended, and was last
 /// used in an earlier period.
-pub fn is_to_list_again(view: &SessionView<'_>, now_ms: u64) -> bool {
+pub fn needs_relisting(view: &SessionView<'_>, now_ms: u64) -> bool {
     view.last_seen_ms() / PERIOD_MS < now_ms / PERIOD_MS
         && is_open_ended(view.created().wall_ms(), view.absolute_deadline_ms())
 }
 
 /// Identifies a principal, and derives the keys of its per-period records.
 #[derive(Clone, Copy)]
-pub struct Place<'a> {
+pub struct PrincipalLocator<'a> {
     /// The cluster secret from which record keys are derived.
     pub secret: &'a [u8; 32],
     /// The namespace that the principal belongs to.
@@ -41,27 +41,43 @@ pub struct Place<'a> {
     pub principal: &'a str,
 }
 
-impl Place<'_> {
+impl PrincipalLocator<'_> {
     /// Returns the key of the record to write at `now_ms`, and that record's deadline in milliseconds since
     /// the Unix epoch.
     #[must_use]
-    pub fn current(&self, now_ms: u64) -> (Key, u64) {
+    pub fn current_record(&self, now_ms: u64) -> (Key, u64) {
         let period = now_ms / PERIOD_MS;
         // The record lasts until the end of the next period, so it outlives every session that logs in during
         // this one.
-        (self.key(period), (period + 2).saturating_mul(PERIOD_MS))
+        (self.key_for_period(period), (period + 2).saturating_mul(PERIOD_MS))
     }
 
     /// Returns the keys of the records that can affect sessions that are live at `now_ms`, oldest first.
-    pub fn keys(self, now_ms: u64) -> impl Iterator<Item = Key> {
+    pub fn record_keys(self, now_ms: u64) -> impl Iterator<Item = Key> {
         let first = now_ms.saturating_sub(PERIOD_MS) / PERIOD_MS;
         // A writer whose clock is ahead may already be writing to the next period's record.
-        let last = now_ms.saturating_add(AHEAD_MS) / PERIOD_MS;
-        (first..=last).map(move |period| self.key(period))
+        let last = now_ms.saturating_add(CLOCK_SKEW_MS_MAX) / PERIOD_MS;
+        (first..=last).map(move |period| self.key_for_period(period))
     }
 
-    fn key(&self, period: u64) -> Key {
-        Key::global(self.secret, KIND, &[self.namespace, self.principal, itoa::Buffer::new().format(period)])
+    fn key_for_period(&self, period: u64) -> Key {
+        Key::global(
+            self.secret,
+            RECORD_KIND,
+            &[self.namespace, self.principal, itoa::Buffer::new().format(period)],
+        )
+    }
+}
+
+#[deprecated(note = "renamed to `PrincipalLocator`")]
+#[doc(hidden)]
+pub type Place<'a> = PrincipalLocator<'a>;
+
+impl PrincipalLocator<'_> {
+    #[deprecated(note = "renamed to `current_record`")]
+    #[doc(hidden)]
+    pub fn current(&self, now_ms: u64) -> (Key, u64) {
+        self.current_record(now_ms)
     }
 }
 
@@ -73,26 +89,28 @@ mod tests {
 
     use super::*;
 
-    const PLACE: Place<'static> = Place { secret: &[7; 32], namespace: "shop", principal: "ada" };
+    const LOCATOR: PrincipalLocator<'static> =
+        PrincipalLocator { secret: &[7; 32], namespace: "shop", principal: "ada" };
 
     proptest! {
         #[test]
-        fn what_is_written_is_read_for_as_long_as_a_session_may_live(
-            written_ms in 0..u64::MAX / 4, after_ms in 0..=PERIOD_MS, ahead_ms in 0..AHEAD_MS,
+        fn record_stays_readable_for_the_longest_session_lifetime(
+            written_ms in 0..u64::MAX / 4, after_ms in 0..=PERIOD_MS, ahead_ms in 0..CLOCK_SKEW_MS_MAX,
         ) {
-            let (key, ends_ms) = PLACE.current(written_ms);
-            prop_assert!(PLACE.keys(written_ms + after_ms).any(|known| known == key));
-            prop_assert!(PLACE.keys(written_ms.saturating_sub(ahead_ms)).any(|known| known == key));
+            let (key, ends_ms) = LOCATOR.current_record(written_ms);
+            prop_assert!(LOCATOR.record_keys(written_ms + after_ms).any(|known| known == key));
+            prop_assert!(LOCATOR.record_keys(written_ms.saturating_sub(ahead_ms)).any(|known| known == key));
             prop_assert!(written_ms + after_ms < ends_ms);
         }
     }
 
     #[test]
-    fn principals_and_namespaces_are_apart() {
-        let other = Place { principal: "bob", ..PLACE };
-        let foreign = Place { namespace: "bank", ..PLACE };
-        let keys: BTreeSet<Key> = [PLACE, other, foreign].iter().map(|place| place.current(0).0).collect();
+    fn keys_differ_by_principal_and_namespace() {
+        let other = PrincipalLocator { principal: "bob", ..LOCATOR };
+        let foreign = PrincipalLocator { namespace: "bank", ..LOCATOR };
+        let keys: BTreeSet<Key> =
+            [LOCATOR, other, foreign].iter().map(|place| place.current_record(0).0).collect();
         assert_eq!(keys.len(), 3);
-        assert!(PLACE.keys(PERIOD_MS / 2).count() <= 2);
+        assert!(LOCATOR.record_keys(PERIOD_MS / 2).count() <= 2);
     }
 }

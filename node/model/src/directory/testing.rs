@@ -2,11 +2,16 @@
 
 use crate::command::{Changes, Command, Create, Update};
 use crate::session::{Dot, Session, SessionLimits};
-use crate::step::Step;
-use crate::step::testing::take;
+use crate::step::StepOutput;
+use crate::step::testing::run_step;
 
 /// Applies `changes` to `record`, and creates the record if it does not exist.
-pub(super) fn write(record: &mut Option<Session>, changes: Changes, dot: Dot, now_ms: u64) -> Step {
+pub(super) fn apply_changes(
+    record: &mut Option<Session>,
+    changes: Changes,
+    dot: Dot,
+    now_ms: u64,
+) -> StepOutput {
     let command = match record {
         Some(_) => Command::Update(Update { changes, ..Update::default() }),
         None => Command::Create(Create {
@@ -16,7 +21,7 @@ pub(super) fn write(record: &mut Option<Session>, changes: Changes, dot: Dot, no
             changes,
         }),
     };
-    let done = take(record.take(), &command, dot, now_ms, &SessionLimits::global());
-    *record = Some(done.state.clone());
-    done
+    let step = run_step(record.take(), &command, dot, now_ms, &SessionLimits::global());
+    *record = Some(step.state.clone());
+    step
 }

@@ -8,26 +8,26 @@
 
 use std::collections::BTreeMap;
 
+use super::event::derive_event;
 use super::explain::{KnownWrite, Verdict, WriteKind};
-use super::judge::judge;
 use crate::session::{Body, Counter, Dot, Name, Origin, Session};
 
 /// Returns the individual counter increments and set changes in a session's log entries, in unspecified
 /// order.
 #[must_use]
-pub fn additions(session: &Session, mut entries: Vec<(Dot, Session)>) -> Vec<KnownWrite> {
+pub fn counter_and_set_writes(session: &Session, mut entries: Vec<(Dot, Session)>) -> Vec<KnownWrite> {
     // Sorting by dot puts each origin's fragments in write order, so consecutive totals can be subtracted.
     entries.sort_by_key(|(dot, _)| *dot);
     entries.dedup_by_key(|(dot, _)| *dot);
     let verdict = if session.has_ended() { Verdict::LostToEnd } else { Verdict::Counts };
     // If the log includes the creation, every origin's total is known to start at 0.
-    let has_all = entries.iter().any(|(_, fragment)| fragment.complete && !fragment.has_ended());
+    let includes_creation = entries.iter().any(|(_, fragment)| fragment.complete && !fragment.has_ended());
     let mut sums: BTreeMap<(Name, Origin), i128> = BTreeMap::new();
-    let mut found = Vec::new();
+    let mut writes = Vec::new();
     for (dot, fragment) in &entries {
         let Some(body) = fragment.body() else { continue };
-        let at_ms = judge(fragment, *dot).map_or(0, |told| told.at_ms).max(body.last_seen_ms);
-        let alone = KnownWrite {
+        let at_ms = derive_event(fragment, *dot).map_or(0, |event| event.at_ms).max(body.last_seen_ms);
+        let template = KnownWrite {
             kind: WriteKind::Set,
             name: Name::from(""),
             origin: Some(dot.origin),
@@ -37,25 +37,36 @@ pub fn additions(session: &Session, mut entries: Vec<(Dot, Session)>) -> Vec<Kno
             size: 0,
             amount: None,
         };
-        for (name, sum) in shares(body, dot.origin) {
-            let before = sums.insert((name.clone(), dot.origin), sum).or(has_all.then_some(0));
+        for (name, sum) in origin_totals(body, dot.origin) {
+            let before = sums.insert((name.clone(), dot.origin), sum).or(includes_creation.then_some(0));
             let amount = before.and_then(|before| i64::try_from(sum - before).ok());
-            found.push(KnownWrite { kind: WriteKind::Counter, name: name.clone(), amount, ..alone.clone() });
+            writes.push(KnownWrite {
+                kind: WriteKind::Counter,
+                name: name.clone(),
+                amount,
+                ..template.clone()
+            });
         }
-        found.extend(body.sets.iter().map(|(name, members)| KnownWrite {
+        writes.extend(body.sets.iter().map(|(name, members)| KnownWrite {
             name: name.clone(),
             size: members.len() as u64,
-            ..alone.clone()
+            ..template.clone()
         }));
     }
-    found
+    writes
 }
 
 /// Returns the name of each counter in a fragment that `origin` has contributed to, with that origin's
 /// running total.
-fn shares(body: &Body, origin: Origin) -> impl Iterator<Item = (&Name, i128)> {
+fn origin_totals(body: &Body, origin: Origin) -> impl Iterator<Item = (&Name, i128)> {
     let share = move |counter: &Counter| counter.shares().find(|share| share.origin == origin);
-    body.counters.iter().filter_map(move |(name, counter)| Some((name, share(counter)?.sum())))
+    body.counters.iter().filter_map(move |(name, counter)| Some((name, share(counter)?.net_amount())))
+}
+
+#[deprecated(note = "renamed to `counter_and_set_writes`")]
+#[doc(hidden)]
+pub fn additions(session: &Session, entries: Vec<(Dot, Session)>) -> Vec<KnownWrite> {
+    counter_and_set_writes(session, entries)
 }
 
 #[cfg(test)]
@@ -63,17 +74,22 @@ mod tests {
     use super::*;
     use crate::command::{Changes, Command, Create, SetChange, Update};
     use crate::session::SessionLimits;
-    use crate::step::testing::{dot, take};
+    use crate::step::testing::{dot, run_step};
 
     const NOW_MS: u64 = 1_800_000_000_000;
 
-    fn write(state: Option<Session>, replica: u16, seq: u64, command: &Command) -> (Session, (Dot, Session)) {
+    fn apply_command(
+        state: Option<Session>,
+        replica: u16,
+        seq: u64,
+        command: &Command,
+    ) -> (Session, (Dot, Session)) {
         let dot = dot(replica, seq);
-        let done = take(state, command, dot, NOW_MS + seq, &SessionLimits::default());
-        (done.state, (dot, done.fragment.unwrap()))
+        let step = run_step(state, command, dot, NOW_MS + seq, &SessionLimits::default());
+        (step.state, (dot, step.fragment.unwrap()))
     }
 
-    fn visits(amount: i64) -> Changes {
+    fn increment_visits(amount: i64) -> Changes {
         Changes { add_counters: vec![("visits".into(), amount)], ..Changes::default() }
     }
 
@@ -86,45 +102,45 @@ mod tests {
             namespace: "web".into(),
             idle_timeout_ms: 100_000,
             absolute_timeout_ms: 1_000_000,
-            changes: visits(3),
+            changes: increment_visits(3),
         })
     }
 
     /// Returns the replica ID, sequence number and amount of each counter increment in `log`.
-    fn told(session: &Session, log: &[(Dot, Session)]) -> Vec<(u16, u64, Option<i64>)> {
-        let found = additions(session, log.to_vec());
+    fn reported_increments(session: &Session, log: &[(Dot, Session)]) -> Vec<(u16, u64, Option<i64>)> {
+        let found = counter_and_set_writes(session, log.to_vec());
         let counters = found.iter().filter(|write| write.kind == WriteKind::Counter);
         counters.map(|write| (write.origin.unwrap().replica.0, write.seq, write.amount)).collect()
     }
 
     #[test]
-    fn each_addition_is_told_alone() {
-        let (state, created) = write(None, 1, 1, &create());
-        let (one, first) = write(Some(state.clone()), 1, 2, &update(visits(5)));
-        let (two, other) = write(Some(state), 2, 1, &update(visits(-2)));
-        let (_, second) = write(Some(two), 2, 7, &update(visits(1)));
+    fn reports_each_increment_separately() {
+        let (state, created) = apply_command(None, 1, 1, &create());
+        let (one, first) = apply_command(Some(state.clone()), 1, 2, &update(increment_visits(5)));
+        let (two, other) = apply_command(Some(state), 2, 1, &update(increment_visits(-2)));
+        let (_, second) = apply_command(Some(two), 2, 7, &update(increment_visits(1)));
         let log = [second.clone(), created, first, other, second];
         let expected = [(1, 1, Some(3)), (1, 2, Some(5)), (2, 1, Some(-2)), (2, 7, Some(1))];
-        assert_eq!(told(&one, &log), expected);
+        assert_eq!(reported_increments(&one, &log), expected);
     }
 
     #[test]
-    fn what_the_log_does_not_reach_back_to_is_not_guessed() {
-        let (state, _) = write(None, 1, 1, &create());
-        let (state, first) = write(Some(state), 1, 2, &update(visits(5)));
-        let (state, second) = write(Some(state), 1, 3, &update(visits(6)));
-        assert_eq!(told(&state, &[first, second]), [(1, 2, None), (1, 3, Some(6))]);
+    fn amount_is_unknown_if_the_log_lacks_the_previous_total() {
+        let (state, _) = apply_command(None, 1, 1, &create());
+        let (state, first) = apply_command(Some(state), 1, 2, &update(increment_visits(5)));
+        let (state, second) = apply_command(Some(state), 1, 3, &update(increment_visits(6)));
+        assert_eq!(reported_increments(&state, &[first, second]), [(1, 2, None), (1, 3, Some(6))]);
     }
 
     #[test]
-    fn changes_of_sets_tell_how_many_members_they_name() {
-        let (state, created) = write(None, 1, 1, &create());
+    fn set_change_reports_its_member_count() {
+        let (state, created) = apply_command(None, 1, 1, &create());
         let tags = SetChange { name: "tags".into(), add: vec!["a".into(), "b".into()], remove: Vec::new() };
         let changes = Changes { change_sets: vec![tags], ..Changes::default() };
-        let (state, changed) = write(Some(state), 1, 2, &update(changes));
-        let ended = write(Some(state.clone()), 1, 3, &Command::Revoke { reason: "logout".into() }).0;
+        let (state, changed) = apply_command(Some(state), 1, 2, &update(changes));
+        let ended = apply_command(Some(state.clone()), 1, 3, &Command::Revoke { reason: "logout".into() }).0;
         for (session, verdict) in [(&state, Verdict::Counts), (&ended, Verdict::LostToEnd)] {
-            let found = additions(session, vec![created.clone(), changed.clone()]);
+            let found = counter_and_set_writes(session, vec![created.clone(), changed.clone()]);
             let sets: Vec<_> = found.iter().filter(|write| write.kind == WriteKind::Set).collect();
             assert!(
                 matches!(sets[..], [set] if set.size == 2 && set.verdict == verdict && &*set.name == "tags")

@@ -1,13 +1,13 @@
 //! Decides which sessions have expired since the change feed's previous scan.
 
-use super::Frontier;
+use super::ExpiryFrontier;
 use crate::session::{Key, SessionView};
 
 /// Whether the current scan of the change feed should report a session as expired.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Due {
+pub enum ExpiryStatus {
     /// The session expired within the scanned range, at this position. Report it now.
-    Now(Frontier),
+    Now(ExpiryFrontier),
     /// The session will expire after the scanned range, unless it is touched first.
     Later {
         /// The expiry time, in milliseconds since the Unix epoch.
@@ -22,19 +22,39 @@ pub enum Due {
 /// `reported` is the position up to which expiries were already reported. For a partial record, only the
 /// absolute deadline is used, because the last touch is unknown.
 #[must_use]
-pub fn due(key: Key, view: &SessionView<'_>, told: Frontier, until: Frontier) -> Due {
+pub fn expiry_status(
+    key: Key,
+    view: &SessionView<'_>,
+    reported: ExpiryFrontier,
+    until: ExpiryFrontier,
+) -> ExpiryStatus {
     if view.revocation().is_some() {
-        return Due::Never;
+        return ExpiryStatus::Never;
     }
     let expires_at_ms = if view.is_complete() { view.expires_at_ms() } else { view.absolute_deadline_ms() };
-    let end = Frontier { ms: expires_at_ms, key };
-    if end <= told {
-        Due::Never
-    } else if end <= until {
-        Due::Now(end)
+    let expiry = ExpiryFrontier { ms: expires_at_ms, key };
+    if expiry <= reported {
+        ExpiryStatus::Never
+    } else if expiry <= until {
+        ExpiryStatus::Now(expiry)
     } else {
-        Due::Later { expires_at_ms }
+        ExpiryStatus::Later { expires_at_ms }
     }
+}
+
+#[deprecated(note = "renamed to `ExpiryStatus`")]
+#[doc(hidden)]
+pub type Due = ExpiryStatus;
+
+#[deprecated(note = "renamed to `expiry_status`")]
+#[doc(hidden)]
+pub fn due(
+    key: Key,
+    view: &SessionView<'_>,
+    reported: ExpiryFrontier,
+    until: ExpiryFrontier,
+) -> ExpiryStatus {
+    expiry_status(key, view, reported, until)
 }
 
 #[cfg(test)]
@@ -42,11 +62,13 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::session::{Birth, Body, DecodeLimits, Origin, Revocation, Root, Session, Stamp};
+    use crate::session::{
+        Body, CreationMetadata, DecodeLimits, Origin, Revocation, Session, SessionState, Stamp,
+    };
 
     fn session(last_seen_ms: u64, idle_timeout_ms: u64, absolute_deadline_ms: u64) -> Session {
         let created = Stamp { hlc: 1 << 16, origin: Origin::default() };
-        let birth = Birth {
+        let birth = CreationMetadata {
             namespace: "web".into(),
             created,
             absolute_deadline_ms,
@@ -55,12 +77,17 @@ mod tests {
             tag: 0,
         };
         let body = Body { last_seen_ms, ..Body::default() };
-        Session { birth, complete: true, root: Root::Live(body) }
+        Session { birth, complete: true, root: SessionState::Live(body) }
     }
 
-    fn judged(session: &Session, key: Key, told: Frontier, until: Frontier) -> Due {
+    fn status_of_session(
+        session: &Session,
+        key: Key,
+        reported: ExpiryFrontier,
+        until: ExpiryFrontier,
+    ) -> ExpiryStatus {
         let state = session.encode();
-        due(key, &SessionView::open(&state, &DecodeLimits::default()).unwrap(), told, until)
+        expiry_status(key, &SessionView::open(&state, &DecodeLimits::default()).unwrap(), reported, until)
     }
 
     #[test]
@@ -68,36 +95,38 @@ mod tests {
         let live = session(100, 50, 1_000);
         let stamp = Stamp { hlc: 2 << 16, origin: Origin::default() };
         let ended = live.revoked(Revocation { stamp, seq: 1, reason: "logout".into() });
-        let (told, until) = (Frontier::end_of(0), Frontier::end_of(5_000));
-        assert!(matches!(judged(&live, Key([1; 16]), told, until), Due::Now(_)));
-        assert_eq!(judged(&ended, Key([1; 16]), told, until), Due::Never);
+        let reported = ExpiryFrontier::end_of(0);
+        let until = ExpiryFrontier::end_of(5_000);
+        assert!(matches!(status_of_session(&live, Key([1; 16]), reported, until), ExpiryStatus::Now(_)));
+        assert_eq!(status_of_session(&ended, Key([1; 16]), reported, until), ExpiryStatus::Never);
     }
 
     #[test]
-    fn a_partial_session_has_its_absolute_deadline_alone() {
+    fn partial_session_expires_only_at_its_absolute_deadline() {
         let mut partial = session(100, 50, 1_000);
         partial.complete = false;
-        let later = judged(&partial, Key([1; 16]), Frontier::end_of(0), Frontier::end_of(500));
-        assert_eq!(later, Due::Later { expires_at_ms: 1_000 });
+        let later =
+            status_of_session(&partial, Key([1; 16]), ExpiryFrontier::end_of(0), ExpiryFrontier::end_of(500));
+        assert_eq!(later, ExpiryStatus::Later { expires_at_ms: 1_000 });
     }
 
     proptest! {
         /// Each expiry is reported exactly once, however time is split into scans, and wherever a scan is
         /// interrupted and resumed.
         #[test]
-        fn each_expiry_is_told_once(
+        fn reports_each_expiry_once(
             sessions in proptest::collection::vec((1u64..500, 1u64..300, 1u64..600), 1..20),
             mut cuts in proptest::collection::vec((0u64..700, 0u8..20), 0..12),
         ) {
             cuts.push((700, 255));
             cuts.sort_unstable();
             let mut times = vec![0; sessions.len()];
-            let mut told = Frontier::end_of(0);
+            let mut told = ExpiryFrontier::end_of(0);
             for (ms, key) in cuts {
-                let until = Frontier { ms, key: Key([key; 16]) };
+                let until = ExpiryFrontier { ms, key: Key([key; 16]) };
                 for (number, (seen, idle, absolute)) in sessions.iter().enumerate() {
                     let key = Key([number as u8; 16]);
-                    if let Due::Now(_) = judged(&session(*seen, *idle, *absolute), key, told, until) {
+                    if let ExpiryStatus::Now(_) = status_of_session(&session(*seen, *idle, *absolute), key, told, until) {
                         times[number] += 1;
                     }
                 }

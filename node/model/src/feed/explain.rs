@@ -6,8 +6,8 @@
 
 use std::sync::Arc;
 
-use crate::session::counter::clamp;
-use crate::session::{AuthBlock, Body, Origin, Register, Root, Rotation, Session, Value, Write};
+use crate::session::counter::clamp_to_i64;
+use crate::session::{AuthBlock, Body, Origin, Register, Rotation, Session, SessionState, Value, Write};
 
 /// The kind of change that a write made to a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -76,7 +76,7 @@ pub enum Verdict {
 
 impl Verdict {
     /// Returns whether the write lost a conflict with a concurrent write.
-    pub(super) fn is_loss(self) -> bool {
+    pub(super) fn is_conflict_loss(self) -> bool {
         matches!(
             self,
             Self::LostLowerStamp
@@ -127,8 +127,8 @@ pub fn explain(session: &Session) -> Vec<KnownWrite> {
         amount: None,
     }];
     match &session.root {
-        Root::Live(body) => explain_body(body, &mut writes),
-        Root::Revoked(revocation) => writes.push(KnownWrite {
+        SessionState::Live(body) => explain_body(body, &mut writes),
+        SessionState::Revoked(revocation) => writes.push(KnownWrite {
             kind: WriteKind::Revoke,
             name: revocation.reason.clone(),
             origin: Some(revocation.stamp.origin),
@@ -148,7 +148,7 @@ pub fn explain(session: &Session) -> Vec<KnownWrite> {
 #[must_use]
 pub fn explain_ended(ended: &Session, before: &Session) -> Vec<KnownWrite> {
     let mut writes = explain(ended);
-    if let (true, Root::Live(body)) = (ended.has_ended() && !before.has_ended(), &before.root) {
+    if let (true, SessionState::Live(body)) = (ended.has_ended() && !before.has_ended(), &before.root) {
         let mut dropped = Vec::new();
         explain_body(body, &mut dropped);
         writes.extend(dropped.into_iter().map(|write| KnownWrite { verdict: Verdict::LostToEnd, ..write }));
@@ -193,9 +193,9 @@ fn explain_body(body: &Body, writes: &mut Vec<KnownWrite>) {
         amount: None,
     }));
     for (name, register) in &body.attributes {
-        writes.extend(register.writes().iter().map(|write| attribute(name, register, write)));
+        writes.extend(register.writes().iter().map(|write| explain_attribute_write(name, register, write)));
     }
-    writes.extend(body.ids.writes().iter().map(|write| rotation(&body.ids, write)));
+    writes.extend(body.ids.writes().iter().map(|write| explain_rotation(&body.ids, write)));
     writes.extend(body.replays.marks().iter().map(|mark| KnownWrite {
         kind: WriteKind::Replay,
         name: Arc::from(""),
@@ -206,8 +206,8 @@ fn explain_body(body: &Body, writes: &mut Vec<KnownWrite>) {
         size: 0,
         amount: None,
     }));
-    writes.extend(body.auth.writes().iter().map(|write| login(&body.auth, write)));
-    let counts = |kind, name: &Arc<str>, origin, size| KnownWrite {
+    writes.extend(body.auth.writes().iter().map(|write| explain_login(&body.auth, write)));
+    let cumulative_write = |kind, name: &Arc<str>, origin, size| KnownWrite {
         kind,
         name: name.clone(),
         origin,
@@ -219,25 +219,29 @@ fn explain_body(body: &Body, writes: &mut Vec<KnownWrite>) {
     };
     for (name, counter) in &body.counters {
         writes.extend(counter.shares().map(|share| KnownWrite {
-            amount: Some(clamp(share.sum())),
-            ..counts(WriteKind::Counter, name, Some(share.origin), 0)
+            amount: Some(clamp_to_i64(share.net_amount())),
+            ..cumulative_write(WriteKind::Counter, name, Some(share.origin), 0)
         }));
     }
     for (name, members) in &body.sets {
         let present = members.values().filter(|presence| presence.is_present()).count();
-        writes.push(counts(WriteKind::Set, name, None, present as u64));
+        writes.push(cumulative_write(WriteKind::Set, name, None, present as u64));
     }
     if body.last_seen_ms > 0 {
-        let touch = counts(WriteKind::Touch, &Arc::from(""), None, 0);
+        let touch = cumulative_write(WriteKind::Touch, &Arc::from(""), None, 0);
         writes.push(KnownWrite { at_ms: body.last_seen_ms, verdict: Verdict::Holds, ..touch });
     }
 }
 
-pub(super) fn attribute(name: &Arc<str>, register: &Register<Value>, write: &Write<Value>) -> KnownWrite {
+pub(super) fn explain_attribute_write(
+    name: &Arc<str>,
+    register: &Register<Value>,
+    write: &Write<Value>,
+) -> KnownWrite {
     let winner = register.winner();
-    let holds = winner.is_some_and(|winner| winner.dot == write.dot);
+    let is_winner = winner.is_some_and(|winner| winner.dot == write.dot);
     let others = register.writes().iter().filter(|other| other.dot != write.dot);
-    let verdict = match (holds, &write.value) {
+    let verdict = match (is_winner, &write.value) {
         (true, _) if register.writes().len() < 2 => Verdict::Holds,
         (true, Some(_)) if others.clone().all(|other| other.value.is_none()) => Verdict::HoldsOverRemoval,
         (true, _) => Verdict::HoldsHigherStamp,
@@ -246,42 +250,48 @@ pub(super) fn attribute(name: &Arc<str>, register: &Register<Value>, write: &Wri
     };
     let kind = if write.value.is_some() { WriteKind::SetAttribute } else { WriteKind::RemoveAttribute };
     let size = write.value.as_ref().map_or(0, |value| value.bytes.len() as u64);
-    known(kind, name.clone(), write, verdict, size)
+    to_known_write(kind, name.clone(), write, verdict, size)
 }
 
-pub(super) fn rotation(register: &Register<Rotation>, write: &Write<Rotation>) -> KnownWrite {
+pub(super) fn explain_rotation(register: &Register<Rotation>, write: &Write<Rotation>) -> KnownWrite {
     let cut = |write: &Write<Rotation>| write.value.as_ref().and_then(|rotation| rotation.cut);
     let winner = register.current();
-    let is_equal = |other: &Write<Rotation>| cut(other) == cut(write);
+    let has_same_cut = |other: &Write<Rotation>| cut(other) == cut(write);
     let mut others = register.writes().iter().filter(|other| other.dot != write.dot);
     let verdict = match winner.is_some_and(|winner| winner.dot == write.dot) {
         true if register.writes().len() < 2 => Verdict::Holds,
-        true if others.any(is_equal) => Verdict::HoldsHigherStamp,
+        true if others.any(has_same_cut) => Verdict::HoldsHigherStamp,
         true => Verdict::HoldsWithoutGrace,
-        false if winner.is_some_and(is_equal) => Verdict::LostLowerStamp,
+        false if winner.is_some_and(has_same_cut) => Verdict::LostLowerStamp,
         false => Verdict::LostToRotationWithoutGrace,
     };
-    let kind = if write.is_cut() { WriteKind::RotateWithoutGrace } else { WriteKind::Rotate };
-    known(kind, Arc::from(""), write, verdict, 0)
+    let kind = if write.is_without_grace() { WriteKind::RotateWithoutGrace } else { WriteKind::Rotate };
+    to_known_write(kind, Arc::from(""), write, verdict, 0)
 }
 
-pub(super) fn login(register: &Register<AuthBlock>, write: &Write<AuthBlock>) -> KnownWrite {
+pub(super) fn explain_login(register: &Register<AuthBlock>, write: &Write<AuthBlock>) -> KnownWrite {
     let level = |write: &Write<AuthBlock>| write.value.as_ref().map(|auth| auth.level);
     let winner = register.lowest_privilege();
-    let holds = winner.is_some_and(|winner| winner.dot == write.dot);
-    let is_equal = |other: &Write<AuthBlock>| level(other) == level(write);
+    let is_winner = winner.is_some_and(|winner| winner.dot == write.dot);
+    let has_same_level = |other: &Write<AuthBlock>| level(other) == level(write);
     let mut others = register.writes().iter().filter(|other| other.dot != write.dot);
-    let verdict = match holds {
+    let verdict = match is_winner {
         true if register.writes().len() < 2 => Verdict::Holds,
-        true if others.any(is_equal) => Verdict::HoldsFirstLogin,
+        true if others.any(has_same_level) => Verdict::HoldsFirstLogin,
         true => Verdict::HoldsLowerPrivilege,
-        false if winner.is_some_and(is_equal) => Verdict::LostLaterLogin,
+        false if winner.is_some_and(has_same_level) => Verdict::LostLaterLogin,
         false => Verdict::LostHigherPrivilege,
     };
-    known(WriteKind::Login, Arc::from(""), write, verdict, 0)
+    to_known_write(WriteKind::Login, Arc::from(""), write, verdict, 0)
 }
 
-fn known<T>(kind: WriteKind, name: Arc<str>, write: &Write<T>, verdict: Verdict, size: u64) -> KnownWrite {
+fn to_known_write<T>(
+    kind: WriteKind,
+    name: Arc<str>,
+    write: &Write<T>,
+    verdict: Verdict,
+    size: u64,
+) -> KnownWrite {
     KnownWrite {
         kind,
         name,
@@ -302,46 +312,46 @@ mod tests {
     use super::*;
     use crate::command::{Changes, Command, Create, Rotate, Update};
     use crate::session::{SecretHash, SessionLimits, ValueKind};
-    use crate::step::testing::{dot, take};
+    use crate::step::testing::{dot, run_step};
 
     const NOW_MS: u64 = 1_800_000_000_000;
 
-    fn run(state: Option<Session>, command: &Command, replica: u16, seq: u64) -> Session {
+    fn apply_command(state: Option<Session>, command: &Command, replica: u16, seq: u64) -> Session {
         let now_ms = NOW_MS + seq * 10 + u64::from(replica);
-        take(state, command, dot(replica, seq), now_ms, &SessionLimits::default()).state
+        run_step(state, command, dot(replica, seq), now_ms, &SessionLimits::default()).state
     }
 
     fn update(changes: Changes) -> Command {
         Command::Update(Update { changes, ..Update::default() })
     }
 
-    fn set(text: &str) -> Command {
+    fn set_attribute(text: &str) -> Command {
         let value = Value { kind: ValueKind::Text, bytes: Bytes::copy_from_slice(text.as_bytes()) };
         update(Changes { set_attributes: vec![("a".into(), value)], ..Changes::default() })
     }
 
-    fn remove() -> Command {
+    fn remove_attribute() -> Command {
         update(Changes { remove_attributes: vec!["a".into()], ..Changes::default() })
     }
 
-    fn login_at(level: u32) -> Command {
+    fn login_at_level(level: u32) -> Command {
         let auth = AuthBlock { principal: "ada".into(), level, ..AuthBlock::default() };
         update(Changes { set_auth: Some(auth), ..Changes::default() })
     }
 
-    fn created() -> Session {
+    fn new_session() -> Session {
         let create = Create {
             namespace: "web".into(),
             idle_timeout_ms: 100_000,
             absolute_timeout_ms: 1_000_000,
             changes: Changes::default(),
         };
-        run(None, &Command::Create(create), 1, 1)
+        apply_command(None, &Command::Create(create), 1, 1)
     }
 
-    fn raced(base: &Session, one: &Command, two: &Command) -> Session {
-        let mut merged = run(Some(base.clone()), one, 1, 3);
-        merged.merge(run(Some(base.clone()), two, 2, 1));
+    fn apply_concurrently(base: &Session, first: &Command, second: &Command) -> Session {
+        let mut merged = apply_command(Some(base.clone()), first, 1, 3);
+        merged.merge(apply_command(Some(base.clone()), second, 2, 1));
         merged
     }
 
@@ -355,27 +365,27 @@ mod tests {
     }
 
     #[test]
-    fn races_of_attributes_are_explained() {
+    fn explains_concurrent_attribute_writes() {
         use Verdict::{Holds, HoldsHigherStamp, HoldsOverRemoval, LostLowerStamp, LostRemoval};
         let kinds = [WriteKind::SetAttribute, WriteKind::RemoveAttribute];
-        let base = run(Some(created()), &set("old"), 1, 2);
+        let base = apply_command(Some(new_session()), &set_attribute("old"), 1, 2);
         assert_eq!(verdicts(&base, &kinds), [(1, Holds)]);
-        let values = raced(&base, &set("x"), &set("y"));
+        let values = apply_concurrently(&base, &set_attribute("x"), &set_attribute("y"));
         assert_eq!(verdicts(&values, &kinds), [(1, HoldsHigherStamp), (2, LostLowerStamp)]);
-        let removal = raced(&base, &remove(), &set("y"));
+        let removal = apply_concurrently(&base, &remove_attribute(), &set_attribute("y"));
         assert_eq!(verdicts(&removal, &kinds), [(1, LostRemoval), (2, HoldsOverRemoval)]);
-        let later = run(Some(values), &set("z"), 2, 9);
+        let later = apply_command(Some(values), &set_attribute("z"), 2, 9);
         assert_eq!(verdicts(&later, &kinds), [(2, Holds)], "the next write has seen both");
     }
 
     #[test]
-    fn races_of_logins_are_explained() {
+    fn explains_concurrent_logins() {
         use Verdict::{HoldsFirstLogin, HoldsLowerPrivilege, LostHigherPrivilege, LostLaterLogin};
-        let base = created();
+        let base = new_session();
         let kinds = [WriteKind::Login];
-        let levels = raced(&base, &login_at(1), &login_at(2));
+        let levels = apply_concurrently(&base, &login_at_level(1), &login_at_level(2));
         assert_eq!(verdicts(&levels, &kinds), [(1, HoldsLowerPrivilege), (2, LostHigherPrivilege)]);
-        let equal = raced(&base, &login_at(2), &login_at(2));
+        let equal = apply_concurrently(&base, &login_at_level(2), &login_at_level(2));
         assert_eq!(verdicts(&equal, &kinds), [(1, LostLaterLogin), (2, HoldsFirstLogin)]);
     }
 
@@ -385,46 +395,47 @@ mod tests {
     }
 
     #[test]
-    fn races_of_rotations_are_explained() {
+    fn explains_concurrent_rotations() {
         use Verdict::{HoldsHigherStamp, HoldsWithoutGrace, LostLowerStamp, LostToRotationWithoutGrace};
-        let (base, kinds) = (created(), [WriteKind::Rotate, WriteKind::RotateWithoutGrace]);
-        let alone = run(Some(base.clone()), &rotate(1, 0), 1, 3);
+        let base = new_session();
+        let kinds = [WriteKind::Rotate, WriteKind::RotateWithoutGrace];
+        let alone = apply_command(Some(base.clone()), &rotate(1, 0), 1, 3);
         assert_eq!(verdicts(&alone, &[WriteKind::RotateWithoutGrace]), [(1, Verdict::Holds)]);
-        let routine = raced(&base, &rotate(1, 100), &rotate(2, 100));
+        let routine = apply_concurrently(&base, &rotate(1, 100), &rotate(2, 100));
         assert_eq!(verdicts(&routine, &kinds), [(1, HoldsHigherStamp), (2, LostLowerStamp)]);
-        let login = raced(&base, &rotate(1, 100), &rotate(2, 0));
+        let login = apply_concurrently(&base, &rotate(1, 100), &rotate(2, 0));
         assert_eq!(verdicts(&login, &kinds), [(1, LostToRotationWithoutGrace), (2, HoldsWithoutGrace)]);
-        let marked = run(Some(alone), &Command::MarkReplay, 2, 9);
+        let marked = apply_command(Some(alone), &Command::MarkReplay, 2, 9);
         assert_eq!(verdicts(&marked, &[WriteKind::Replay]), [(2, Verdict::Counts)]);
     }
 
     #[test]
-    fn a_revocation_is_all_that_is_left() {
-        let ended = run(Some(created()), &Command::Revoke { reason: "logout".into() }, 2, 1);
+    fn revoked_session_shows_dropped_writes_only_with_its_last_state() {
+        let ended = apply_command(Some(new_session()), &Command::Revoke { reason: "logout".into() }, 2, 1);
         let kinds: Vec<_> = explain(&ended).iter().map(|write| write.kind).collect();
         assert_eq!(kinds, [WriteKind::Create, WriteKind::Revoke]);
-        let before = run(Some(created()), &set("x"), 1, 2);
-        let told: Vec<_> =
+        let before = apply_command(Some(new_session()), &set_attribute("x"), 1, 2);
+        let explained: Vec<_> =
             explain_ended(&ended, &before).iter().map(|write| (write.kind, write.verdict)).collect();
         let dropped = (WriteKind::SetAttribute, Verdict::LostToEnd);
-        assert_eq!(told.iter().filter(|it| **it == dropped).count(), 1);
+        assert_eq!(explained.iter().filter(|it| **it == dropped).count(), 1);
         assert!(explain_ended(&before, &before) == explain(&before));
     }
 
     proptest! {
         /// After any concurrent writes to an attribute, exactly one write wins, and reads return its value.
         #[test]
-        fn exactly_one_write_of_a_name_holds(
+        fn exactly_one_write_per_attribute_wins(
             steps in proptest::collection::vec((1u16..4, 0u8..3, any::<bool>()), 1..20),
         ) {
-            let mut replicas = vec![created(); 4];
+            let mut replicas = vec![new_session(); 4];
             for (number, (replica, what, meets)) in steps.into_iter().enumerate() {
                 let command = match what {
-                    0 => remove(),
-                    _ => set(&format!("value {number}")),
+                    0 => remove_attribute(),
+                    _ => set_attribute(&format!("value {number}")),
                 };
                 let at = usize::from(replica);
-                let state = run(Some(replicas[at].clone()), &command, replica, 5 + number as u64);
+                let state = apply_command(Some(replicas[at].clone()), &command, replica, 5 + number as u64);
                 replicas[at] = state;
                 if meets {
                     let other = replicas[at].clone();

@@ -6,17 +6,21 @@ use crate::session::Key;
 ///
 /// Positions are ordered by expiry time and then by session key, so no two sessions have the same position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Frontier {
+pub struct ExpiryFrontier {
     /// The expiry time, in milliseconds since the Unix epoch.
     pub ms: u64,
     /// The last reported session among those that expired in the millisecond `ms`.
     pub key: Key,
 }
 
-impl Frontier {
+impl ExpiryFrontier {
     /// Returns the position after all expiries in the millisecond `ms`.
     #[must_use]
     pub fn end_of(ms: u64) -> Self {
         Self { ms, key: Key([0xff; 16]) }
     }
 }
+
+#[deprecated(note = "renamed to `ExpiryFrontier`")]
+#[doc(hidden)]
+pub type Frontier = ExpiryFrontier;

@@ -6,17 +6,29 @@
 //! This module is pure: it uses no clock, randomness or I/O.
 
 mod additions;
+mod event;
 mod expiry;
 mod explain;
 mod frontier;
-mod journal;
-mod judge;
 mod progress;
+mod write_history;
 
-pub use additions::additions;
-pub use expiry::{Due, due};
+pub use additions::counter_and_set_writes;
+pub use event::{ContentChanges, SetChange, WriteEvent, WriteEventKind, derive_event};
+pub use expiry::{ExpiryStatus, expiry_status};
 pub use explain::{KnownWrite, Verdict, WriteKind, end_by_principal, explain, explain_ended, sort};
-pub use frontier::Frontier;
-pub use journal::journal;
-pub use judge::{Changed, Happened, SetChange, Told, judge};
-pub use progress::{Offer, Progress};
+pub use frontier::ExpiryFrontier;
+pub use progress::{DeliveryDecision, ReaderProgress};
+pub use write_history::writes_from_log;
+
+// Former names of the items above.
+#[allow(deprecated, reason = "released paths keep working")]
+#[doc(hidden)]
+pub use {
+    self::additions::additions,
+    self::event::{Changed, Happened, Told, judge},
+    self::expiry::{Due, due},
+    self::frontier::Frontier,
+    self::progress::{Offer, Progress},
+    self::write_history::journal,
+};

@@ -1,13 +1,13 @@
 //! Tracks which log entries of one partition a change feed reader has received.
 
-use crate::session::{Dot, Origin, Retired, VersionVector};
+use crate::session::{Dot, Origin, RetiredOrigins, VersionVector};
 
 /// The maximum number of skipped sequence number ranges to remember. The oldest range is dropped first.
-const HOLES_MAX: usize = 64;
+const GAPS_MAX: usize = 64;
 
 /// Whether a log entry should be delivered to a change feed reader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Offer {
+pub enum DeliveryDecision {
     /// The entry is next in order. Deliver it.
     Next,
     /// The entry was already delivered.
@@ -19,23 +19,23 @@ pub enum Offer {
 
 /// A change feed reader's position in one partition: the last delivered sequence number of each origin.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Progress {
+pub struct ReaderProgress {
     vector: VersionVector,
     /// The retired origins that the reader has finished with. `vector` omits them.
-    retired: Retired,
+    retired: RetiredOrigins,
     /// Inclusive ranges of sequence numbers that were skipped because the log had no entry for them. A valid
     /// copy of a rejected entry may still arrive later.
-    holes: Vec<(Origin, u64, u64)>,
+    gaps: Vec<(Origin, u64, u64)>,
 }
 
-impl Progress {
+impl ReaderProgress {
     /// Creates a position that resumes after the writes in `vector` and those of the `retired` origins.
     #[must_use]
-    pub fn after(mut vector: VersionVector, retired: Retired) -> Self {
+    pub fn starting_after(mut vector: VersionVector, retired: RetiredOrigins) -> Self {
         if crate::injected_bug!(FeedBeginsTooLate) {
             vector.dots.values_mut().for_each(|seq| *seq += 1);
         }
-        Self { vector, retired, holes: Vec::new() }
+        Self { vector, retired, gaps: Vec::new() }
     }
 
     /// Returns the version vector of the entries that were delivered or skipped.
@@ -46,44 +46,44 @@ impl Progress {
 
     /// Returns the retired origins that the reader has finished with.
     #[must_use]
-    pub fn retired(&self) -> &Retired {
+    pub fn retired(&self) -> &RetiredOrigins {
         &self.retired
     }
 
     /// Returns whether the reader has passed all writes in `wanted`.
     #[must_use]
     pub fn covers(&self, wanted: &VersionVector) -> bool {
-        let is_told = |(origin, seq): (&Origin, &u64)| {
+        let is_delivered = |(origin, seq): (&Origin, &u64)| {
             self.vector.get(origin) >= *seq || *origin == Origin::RETIRED || self.retired.contains(*origin)
         };
-        wanted.dots.iter().all(is_told)
+        wanted.dots.iter().all(is_delivered)
     }
 
     /// Stops tracking the retired origins in `floors`. Returns `false` if some of their entries were never
     /// delivered.
-    pub fn retire(&mut self, floors: &Retired) -> bool {
-        let is_complete = self.retired.agrees(&self.vector, floors);
+    pub fn retire(&mut self, floors: &RetiredOrigins) -> bool {
+        let is_complete = self.retired.agrees_with_proposal(&self.vector, floors);
         self.retired.merge(floors);
         self.vector.dots.retain(|origin, _| !floors.contains(*origin));
-        self.holes.retain(|(origin, ..)| !floors.contains(*origin));
+        self.gaps.retain(|(origin, ..)| !floors.contains(*origin));
         is_complete
     }
 
     /// Decides whether to deliver an entry that was just appended to the log, and if so, records it as
     /// delivered.
-    pub fn offer(&mut self, dot: Dot) -> Offer {
-        let told = self.vector.get(&dot.origin);
+    pub fn offer(&mut self, dot: Dot) -> DeliveryDecision {
+        let delivered_seq = self.vector.get(&dot.origin);
         if self.retired.contains(dot.origin) {
-            Offer::Known
-        } else if dot.seq == told + 1 {
-            self.set(dot.origin, dot.seq);
-            Offer::Next
-        } else if dot.seq > told {
-            Offer::Early
-        } else if self.fill(dot) || crate::injected_bug!(FeedTellsTwice) {
-            Offer::Next
+            DeliveryDecision::Known
+        } else if dot.seq == delivered_seq + 1 {
+            self.set_delivered_seq(dot.origin, dot.seq);
+            DeliveryDecision::Next
+        } else if dot.seq > delivered_seq {
+            DeliveryDecision::Early
+        } else if self.fill_gap(dot) || crate::injected_bug!(FeedTellsTwice) {
+            DeliveryDecision::Next
         } else {
-            Offer::Known
+            DeliveryDecision::Known
         }
     }
 
@@ -91,60 +91,94 @@ impl Progress {
     /// already passed it.
     ///
     /// Any sequence numbers that this skips have no log entry, and are remembered as a gap.
-    pub fn reach(&mut self, dot: Dot) -> bool {
-        let told = self.vector.get(&dot.origin);
-        if dot.seq <= told {
+    pub fn advance_to(&mut self, dot: Dot) -> bool {
+        let delivered_seq = self.vector.get(&dot.origin);
+        if dot.seq <= delivered_seq {
             return false;
         }
-        if dot.seq > told + 1 {
-            self.leave(dot.origin, told + 1, dot.seq - 1);
+        if dot.seq > delivered_seq + 1 {
+            self.add_gap(dot.origin, delivered_seq + 1, dot.seq - 1);
         }
-        self.set(dot.origin, dot.seq);
+        self.set_delivered_seq(dot.origin, dot.seq);
         true
     }
 
     /// Skips the sequence numbers up to `last`, which have no log entries. An entry that arrives for one of
     /// them later is still delivered.
-    pub fn pass_over(&mut self, origin: Origin, last: u64) {
-        let told = self.vector.get(&origin);
-        if last > told {
-            self.leave(origin, told + 1, last);
-            self.set(origin, last);
+    pub fn skip_vacant(&mut self, origin: Origin, last: u64) {
+        let delivered_seq = self.vector.get(&origin);
+        if last > delivered_seq {
+            self.add_gap(origin, delivered_seq + 1, last);
+            self.set_delivered_seq(origin, last);
         }
     }
 
     /// Permanently skips the sequence numbers up to `last`, whose entries are no longer in the log.
-    pub fn lose(&mut self, origin: Origin, last: u64) {
+    pub fn skip_lost(&mut self, origin: Origin, last: u64) {
         if last > self.vector.get(&origin) {
-            self.set(origin, last);
+            self.set_delivered_seq(origin, last);
         }
     }
 
-    fn set(&mut self, origin: Origin, seq: u64) {
+    fn set_delivered_seq(&mut self, origin: Origin, seq: u64) {
         self.vector.dots.insert(origin, seq);
     }
 
-    fn leave(&mut self, origin: Origin, first: u64, last: u64) {
-        if self.holes.len() == HOLES_MAX {
-            self.holes.remove(0);
+    fn add_gap(&mut self, origin: Origin, first: u64, last: u64) {
+        if self.gaps.len() == GAPS_MAX {
+            self.gaps.remove(0);
         }
-        self.holes.push((origin, first, last));
+        self.gaps.push((origin, first, last));
     }
 
     /// Removes `dot` from the gap that contains it. Returns `false` if it is not in any gap.
-    fn fill(&mut self, dot: Dot) -> bool {
-        let is_in = |(origin, first, last): &(Origin, u64, u64)| {
+    fn fill_gap(&mut self, dot: Dot) -> bool {
+        let contains_dot = |(origin, first, last): &(Origin, u64, u64)| {
             *origin == dot.origin && (*first..=*last).contains(&dot.seq)
         };
-        let Some(at) = self.holes.iter().position(is_in) else { return false };
-        let (origin, first, last) = self.holes.swap_remove(at);
+        let Some(index) = self.gaps.iter().position(contains_dot) else { return false };
+        let (origin, first, last) = self.gaps.swap_remove(index);
         if first < dot.seq {
-            self.leave(origin, first, dot.seq - 1);
+            self.add_gap(origin, first, dot.seq - 1);
         }
         if dot.seq < last {
-            self.leave(origin, dot.seq + 1, last);
+            self.add_gap(origin, dot.seq + 1, last);
         }
         true
+    }
+}
+
+#[deprecated(note = "renamed to `DeliveryDecision`")]
+#[doc(hidden)]
+pub type Offer = DeliveryDecision;
+
+#[deprecated(note = "renamed to `ReaderProgress`")]
+#[doc(hidden)]
+pub type Progress = ReaderProgress;
+
+impl ReaderProgress {
+    #[deprecated(note = "renamed to `starting_after`")]
+    #[doc(hidden)]
+    pub fn after(vector: VersionVector, retired: RetiredOrigins) -> Self {
+        Self::starting_after(vector, retired)
+    }
+
+    #[deprecated(note = "renamed to `advance_to`")]
+    #[doc(hidden)]
+    pub fn reach(&mut self, dot: Dot) -> bool {
+        self.advance_to(dot)
+    }
+
+    #[deprecated(note = "renamed to `skip_vacant`")]
+    #[doc(hidden)]
+    pub fn pass_over(&mut self, origin: Origin, last: u64) {
+        self.skip_vacant(origin, last)
+    }
+
+    #[deprecated(note = "renamed to `skip_lost`")]
+    #[doc(hidden)]
+    pub fn lose(&mut self, origin: Origin, last: u64) {
+        self.skip_lost(origin, last)
     }
 }
 
@@ -160,28 +194,34 @@ mod tests {
     }
 
     #[test]
-    fn what_was_vacant_is_told_once_when_it_comes_after_all() {
-        let mut progress = Progress::default();
-        assert_eq!(progress.offer(dot(1, 1)), Offer::Next);
-        assert!(progress.reach(dot(1, 6)));
-        progress.pass_over(dot(1, 0).origin, 9);
-        for (seq, offer) in [(4, Offer::Next), (4, Offer::Known), (2, Offer::Next), (9, Offer::Next)] {
+    fn delivers_a_late_entry_in_a_gap_once() {
+        let mut progress = ReaderProgress::default();
+        assert_eq!(progress.offer(dot(1, 1)), DeliveryDecision::Next);
+        assert!(progress.advance_to(dot(1, 6)));
+        progress.skip_vacant(dot(1, 0).origin, 9);
+        for (seq, offer) in [
+            (4, DeliveryDecision::Next),
+            (4, DeliveryDecision::Known),
+            (2, DeliveryDecision::Next),
+            (9, DeliveryDecision::Next),
+        ] {
             assert_eq!(progress.offer(dot(1, seq)), offer, "{seq}");
         }
-        assert_eq!(progress.offer(dot(1, 6)), Offer::Known);
-        assert_eq!(progress.offer(dot(1, 11)), Offer::Early);
-        assert!(!progress.reach(dot(1, 5)));
+        assert_eq!(progress.offer(dot(1, 6)), DeliveryDecision::Known);
+        assert_eq!(progress.offer(dot(1, 11)), DeliveryDecision::Early);
+        assert!(!progress.advance_to(dot(1, 5)));
     }
 
     #[test]
-    fn what_is_lost_is_not_vacant() {
-        let mut progress = Progress::default();
-        progress.lose(dot(1, 0).origin, 9);
-        assert_eq!(progress.offer(dot(1, 5)), Offer::Known);
-        assert_eq!(progress.offer(dot(1, 10)), Offer::Next);
+    fn never_delivers_entries_that_were_skipped_as_lost() {
+        let mut progress = ReaderProgress::default();
+        progress.skip_lost(dot(1, 0).origin, 9);
+        assert_eq!(progress.offer(dot(1, 5)), DeliveryDecision::Known);
+        assert_eq!(progress.offer(dot(1, 10)), DeliveryDecision::Next);
         assert_eq!(
-            Progress::after(progress.vector().clone(), Retired::default()).offer(dot(1, 10)),
-            Offer::Known
+            ReaderProgress::starting_after(progress.vector().clone(), RetiredOrigins::default())
+                .offer(dot(1, 10)),
+            DeliveryDecision::Known
         );
     }
 
@@ -189,25 +229,25 @@ mod tests {
         /// Each entry is delivered exactly once and in order per origin, even if entries arrive out of order
         /// and the reader is restarted from its vector at any point.
         #[test]
-        fn each_entry_is_told_once_and_in_order(
+        fn delivers_each_entry_once_and_in_order(
             arrivals in Just((0u64..40).collect::<Vec<_>>()).prop_shuffle(),
             replaced in proptest::collection::btree_set(0usize..40, 0..6),
         ) {
             let arrivals: Vec<Dot> =
                 arrivals.into_iter().map(|number| dot(1 + (number % 2) as u16, 1 + number / 2)).collect();
-            let (mut progress, mut told) = (Progress::default(), Vec::new());
+            let (mut progress, mut told) = (ReaderProgress::default(), Vec::new());
             for (number, arrival) in arrivals.iter().enumerate() {
                 if replaced.contains(&number) {
-                    progress = Progress::after(progress.vector().clone(), Retired::default());
+                    progress = ReaderProgress::starting_after(progress.vector().clone(), RetiredOrigins::default());
                 }
-                if progress.offer(*arrival) == Offer::Next {
+                if progress.offer(*arrival) == DeliveryDecision::Next {
                     told.push(*arrival);
                 }
                 // Catch up on the entries that are now contiguous in the log.
                 loop {
                     let next = |dot: &&Dot| dot.seq == progress.vector().get(&dot.origin) + 1;
                     let Some(next) = arrivals[..=number].iter().find(next) else { break };
-                    prop_assert!(progress.reach(*next));
+                    prop_assert!(progress.advance_to(*next));
                     told.push(*next);
                 }
             }

@@ -51,7 +51,7 @@ pub struct NextLayout {
     /// The nodes that have not yet reported that they have synced their partitions.
     pub unsynced: BTreeSet<ReplicaId>,
     /// The union of the current and next replicas, indexed by partition.
-    writes: Vec<RegionReplicas>,
+    write_replicas: Vec<RegionReplicas>,
 }
 
 impl Layout {
@@ -71,7 +71,7 @@ impl Layout {
     /// replicas of the next layout.
     #[must_use]
     pub fn write_replicas(&self, partition: Partition) -> Option<&RegionReplicas> {
-        let partitions = self.next.as_ref().map_or(&self.partitions, |next| &next.writes);
+        let partitions = self.next.as_ref().map_or(&self.partitions, |next| &next.write_replicas);
         partitions.get(usize::from(partition.0))
     }
 
@@ -92,11 +92,13 @@ impl Layout {
 
     /// Starts rebalancing to `next`, which takes over once all required nodes have synced.
     #[must_use]
-    pub fn toward(mut self, next: Self) -> Self {
+    pub fn with_next_layout(mut self, next: Self) -> Self {
         let pairs = || self.partitions.iter().zip(&next.partitions);
-        let unsynced = pairs().flat_map(|(current, next)| transition::must_sync(current, next)).collect();
-        let writes = pairs().map(|(current, next)| transition::union(current, next)).collect();
-        self.next = Some(NextLayout { version: next.version, partitions: next.partitions, unsynced, writes });
+        let unsynced = pairs().flat_map(|(current, next)| transition::nodes_to_sync(current, next)).collect();
+        let write_replicas =
+            pairs().map(|(current, next)| transition::replica_union(current, next)).collect();
+        self.next =
+            Some(NextLayout { version: next.version, partitions: next.partitions, unsynced, write_replicas });
         self
     }
 
@@ -115,12 +117,32 @@ impl Layout {
     /// Each partition maps to the replica groups that the node may sync from. A majority of any one group is
     /// enough. The result is empty if the node has nothing left to sync.
     #[must_use]
-    pub fn to_sync(&self, node: ReplicaId, region: &str) -> BTreeMap<Partition, Vec<Vec<ReplicaId>>> {
+    pub fn partitions_to_sync(
+        &self,
+        node: ReplicaId,
+        region: &str,
+    ) -> BTreeMap<Partition, Vec<Vec<ReplicaId>>> {
         let next = self.next.iter().filter(|next| next.unsynced.contains(&node));
         let partitions = next.flat_map(|next| self.partitions.iter().zip(&next.partitions));
         let numbered = (0..=u16::MAX).map(Partition).zip(partitions);
-        let own =
-            numbered.filter(|(_, (current, next))| transition::must_sync(current, next).contains(&node));
-        own.map(|(partition, (current, _))| (partition, transition::sources(current, region))).collect()
+        let pending =
+            numbered.filter(|(_, (current, next))| transition::nodes_to_sync(current, next).contains(&node));
+        pending
+            .map(|(partition, (current, _))| (partition, transition::sync_sources(current, region)))
+            .collect()
+    }
+}
+
+impl Layout {
+    #[deprecated(note = "renamed to `with_next_layout`")]
+    #[doc(hidden)]
+    pub fn toward(self, next: Self) -> Self {
+        self.with_next_layout(next)
+    }
+
+    #[deprecated(note = "renamed to `partitions_to_sync`")]
+    #[doc(hidden)]
+    pub fn to_sync(&self, node: ReplicaId, region: &str) -> BTreeMap<Partition, Vec<Vec<ReplicaId>>> {
+        self.partitions_to_sync(node, region)
     }
 }

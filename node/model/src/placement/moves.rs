@@ -22,8 +22,8 @@ pub struct Move {
 pub fn fewest_replicas(layout: &Layout) -> BTreeMap<String, usize> {
     let mut fewest = BTreeMap::new();
     for (region, replicas) in layout.session_partitions().flatten() {
-        let known = fewest.entry(region.clone()).or_insert(replicas.len());
-        *known = replicas.len().min(*known);
+        let lowest = fewest.entry(region.clone()).or_insert(replicas.len());
+        *lowest = replicas.len().min(*lowest);
     }
     fewest
 }
@@ -35,9 +35,11 @@ impl Layout {
         let replicas =
             |regions: &RegionReplicas| regions.values().flatten().copied().collect::<BTreeSet<_>>();
         let pairs = self.partitions.iter().zip(&next.partitions);
-        let moves = (0..=u16::MAX).map(Partition).zip(pairs).map(|(partition, (now, next))| {
-            let (now, next) = (replicas(now), replicas(next));
-            let (gaining, leaving) = (&next - &now, &now - &next);
+        let moves = (0..=u16::MAX).map(Partition).zip(pairs).map(|(partition, (current, next))| {
+            let current = replicas(current);
+            let next = replicas(next);
+            let gaining = &next - &current;
+            let leaving = &current - &next;
             Move { partition, gaining, leaving }
         });
         moves.filter(|moved| !moved.gaining.is_empty() || !moved.leaving.is_empty()).collect()
@@ -60,13 +62,13 @@ mod tests {
     }
 
     #[test]
-    fn only_what_changes_is_told() {
+    fn lists_only_partitions_whose_replicas_change() {
         let three = layout(&[(1, "eu"), (2, "eu"), (3, "eu")]);
         let two = layout(&[(1, "eu"), (2, "eu")]);
         assert_eq!(three.moves_to(&three), []);
-        let held = |partition: &RegionReplicas| partition["eu"].contains(&ReplicaId(3));
+        let is_on_node_3 = |partition: &RegionReplicas| partition["eu"].contains(&ReplicaId(3));
         let moves = three.moves_to(&two);
-        assert_eq!(moves.len(), three.partitions.iter().filter(|partition| held(partition)).count());
+        assert_eq!(moves.len(), three.partitions.iter().filter(|partition| is_on_node_3(partition)).count());
         assert!(moves.iter().all(|moved| moved.leaving == BTreeSet::from([ReplicaId(3)])));
         // All nodes already store the global partition, so no node gains it.
         let last = moves.last().unwrap();
@@ -75,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn a_region_that_goes_has_no_replicas_after() {
+    fn removed_region_has_no_replicas() {
         let both = layout(&[(1, "eu"), (2, "us"), (3, "us")]);
         assert_eq!(fewest_replicas(&both), BTreeMap::from([("eu".to_owned(), 1), ("us".to_owned(), 2)]));
         assert_eq!(fewest_replicas(&layout(&[(1, "eu")])), BTreeMap::from([("eu".to_owned(), 1)]));

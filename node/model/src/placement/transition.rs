@@ -20,7 +20,7 @@ pub fn majority(replicas: usize) -> usize {
 
 /// Returns the nodes that must sync a partition before it can switch from the `current` to the `next`
 /// replicas.
-pub(super) fn must_sync(current: &RegionReplicas, next: &RegionReplicas) -> BTreeSet<ReplicaId> {
+pub(super) fn nodes_to_sync(current: &RegionReplicas, next: &RegionReplicas) -> BTreeSet<ReplicaId> {
     let mut nodes = BTreeSet::new();
     if current.values().all(Vec::is_empty) {
         return nodes;
@@ -29,15 +29,15 @@ pub(super) fn must_sync(current: &RegionReplicas, next: &RegionReplicas) -> BTre
         let old = current.get(region).map_or(&[][..], Vec::as_slice);
         // If an old and a new majority can be disjoint within the old replicas, a new quorum could miss an
         // acknowledged write. The replicas that stay must then sync too.
-        let all = majority(old.len()) + majority(replicas.len()) <= old.len();
-        nodes.extend(replicas.iter().filter(|replica| all || !old.contains(replica)));
+        let all_must_sync = majority(old.len()) + majority(replicas.len()) <= old.len();
+        nodes.extend(replicas.iter().filter(|replica| all_must_sync || !old.contains(replica)));
     }
     nodes
 }
 
 /// Returns the union of a partition's current and next replicas. In each region, the current replicas come
 /// first.
-pub(super) fn union(current: &RegionReplicas, next: &RegionReplicas) -> RegionReplicas {
+pub(super) fn replica_union(current: &RegionReplicas, next: &RegionReplicas) -> RegionReplicas {
     let mut union = current.clone();
     for (region, replicas) in next {
         let old = union.entry(region.clone()).or_default();
@@ -53,9 +53,9 @@ pub(super) fn union(current: &RegionReplicas, next: &RegionReplicas) -> RegionRe
 /// that a local quorum acknowledged. A region without replicas has acknowledged nothing. It needs only the
 /// writes that a majority in *each* region acknowledged, so any one region is enough, and an unreachable
 /// region does not block the sync.
-pub(super) fn sources(current: &RegionReplicas, region: &str) -> Vec<Vec<ReplicaId>> {
-    match current.get(region).filter(|own| !own.is_empty()) {
-        Some(own) => vec![own.clone()],
+pub(super) fn sync_sources(current: &RegionReplicas, region: &str) -> Vec<Vec<ReplicaId>> {
+    match current.get(region).filter(|local| !local.is_empty()) {
+        Some(local) => vec![local.clone()],
         None => current.values().filter(|group| !group.is_empty()).cloned().collect(),
     }
 }
@@ -64,42 +64,53 @@ pub(super) fn sources(current: &RegionReplicas, region: &str) -> Vec<Vec<Replica
 mod tests {
     use super::*;
 
-    fn of(regions: &[(&str, &[u16])]) -> RegionReplicas {
+    fn region_replicas(regions: &[(&str, &[u16])]) -> RegionReplicas {
         let ids = |ids: &[u16]| ids.iter().copied().map(ReplicaId).collect();
         regions.iter().map(|(region, replicas)| ((*region).to_owned(), ids(replicas))).collect()
     }
 
-    fn ids(ids: &[u16]) -> BTreeSet<ReplicaId> {
+    fn replica_ids(ids: &[u16]) -> BTreeSet<ReplicaId> {
         ids.iter().copied().map(ReplicaId).collect()
     }
 
     #[test]
-    fn those_that_are_new_must_sync() {
-        let old = of(&[("eu", &[1, 2, 3]), ("us", &[4])]);
-        assert_eq!(must_sync(&old, &of(&[("eu", &[1, 2, 5]), ("us", &[4])])), ids(&[5]));
-        assert_eq!(must_sync(&old, &of(&[("eu", &[1, 2, 3]), ("ap", &[6, 7])])), ids(&[6, 7]));
-        assert_eq!(must_sync(&of(&[]), &old), ids(&[]), "there is nothing to sync");
+    fn added_replicas_must_sync() {
+        let old = region_replicas(&[("eu", &[1, 2, 3]), ("us", &[4])]);
+        assert_eq!(
+            nodes_to_sync(&old, &region_replicas(&[("eu", &[1, 2, 5]), ("us", &[4])])),
+            replica_ids(&[5])
+        );
+        assert_eq!(
+            nodes_to_sync(&old, &region_replicas(&[("eu", &[1, 2, 3]), ("ap", &[6, 7])])),
+            replica_ids(&[6, 7])
+        );
+        assert_eq!(nodes_to_sync(&region_replicas(&[]), &old), replica_ids(&[]), "there is nothing to sync");
     }
 
     #[test]
-    fn those_that_stay_must_sync_when_too_few_do() {
-        let old = of(&[("eu", &[1, 2, 3])]);
-        assert_eq!(must_sync(&old, &of(&[("eu", &[1, 2])])), ids(&[]));
-        assert_eq!(must_sync(&old, &of(&[("eu", &[3])])), ids(&[3]), "1 and 2 may hold what 3 does not");
+    fn remaining_replicas_must_sync_if_too_few_remain() {
+        let old = region_replicas(&[("eu", &[1, 2, 3])]);
+        assert_eq!(nodes_to_sync(&old, &region_replicas(&[("eu", &[1, 2])])), replica_ids(&[]));
+        assert_eq!(
+            nodes_to_sync(&old, &region_replicas(&[("eu", &[3])])),
+            replica_ids(&[3]),
+            "1 and 2 may hold what 3 does not"
+        );
     }
 
     #[test]
-    fn every_old_majority_meets_every_new_one_by_a_synced_or_a_staying_node() {
-        let subsets = |of: &[u16]| -> Vec<BTreeSet<u16>> {
-            let pick = |bits: u32| of.iter().enumerate().filter(move |(i, _)| bits >> i & 1 == 1);
-            (0..1u32 << of.len()).map(|bits| pick(bits).map(|(_, id)| *id).collect()).collect()
+    fn every_new_majority_includes_a_node_with_each_acknowledged_write() {
+        let subsets = |elements: &[u16]| -> Vec<BTreeSet<u16>> {
+            let pick = |bits: u32| elements.iter().enumerate().filter(move |(i, _)| bits >> i & 1 == 1);
+            (0..1u32 << elements.len()).map(|bits| pick(bits).map(|(_, id)| *id).collect()).collect()
         };
         for old_size in 1..=5u16 {
             let old: Vec<u16> = (1..=old_size).collect();
             for next in subsets(&[1, 2, 3, 4, 5, 6, 7, 8]).iter().filter(|next| (1..=5).contains(&next.len()))
             {
                 let next: Vec<u16> = next.iter().copied().collect();
-                let synced = must_sync(&of(&[("eu", &old)]), &of(&[("eu", &next)]));
+                let synced =
+                    nodes_to_sync(&region_replicas(&[("eu", &old)]), &region_replicas(&[("eu", &next)]));
                 let acknowledged = subsets(&old).into_iter().filter(|w| w.len() == majority(old.len()));
                 for acknowledged in acknowledged {
                     let has = |id: &u16| acknowledged.contains(id) || synced.contains(&ReplicaId(*id));
@@ -111,9 +122,9 @@ mod tests {
     }
 
     #[test]
-    fn the_own_region_is_the_source_and_any_other_for_a_new_region() {
-        let old = of(&[("eu", &[1, 2]), ("us", &[4])]);
-        assert_eq!(sources(&old, "us"), [[ReplicaId(4)]]);
-        assert_eq!(sources(&old, "ap"), [vec![ReplicaId(1), ReplicaId(2)], vec![ReplicaId(4)]]);
+    fn syncs_from_the_local_region_unless_the_region_is_new() {
+        let old = region_replicas(&[("eu", &[1, 2]), ("us", &[4])]);
+        assert_eq!(sync_sources(&old, "us"), [[ReplicaId(4)]]);
+        assert_eq!(sync_sources(&old, "ap"), [vec![ReplicaId(1), ReplicaId(2)], vec![ReplicaId(4)]]);
     }
 }

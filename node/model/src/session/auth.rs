@@ -37,12 +37,19 @@ impl fmt::Debug for AuthBlock {
 
 /// An [`AuthBlock`] that borrows its strings from the encoded record.
 pub struct AuthView<'a> {
+    /// The user who is logged in.
     pub principal: &'a str,
+    /// The authentication level of the login.
     pub level: u32,
+    /// The authentication methods that the user passed.
     pub methods: Vec<&'a str>,
+    /// When the user authenticated, in milliseconds since the Unix epoch.
     pub auth_time_ms: u64,
+    /// The user's roles.
     pub roles: Vec<&'a str>,
+    /// The secret for CSRF tokens.
     pub csrf_secret: &'a [u8],
+    /// The principal's global logouts that the login had seen.
     pub epoch_seen: VersionVector,
 }
 
@@ -79,11 +86,11 @@ impl Register<AuthBlock> {
     /// then the earliest timestamp.
     #[must_use]
     pub fn lowest_privilege(&self) -> Option<&Write<AuthBlock>> {
-        self.writes().iter().min_by_key(|write| privilege(write))
+        self.writes().iter().min_by_key(|write| privilege_sort_key(write))
     }
 }
 
-fn privilege(write: &Write<AuthBlock>) -> (Option<u32>, Stamp) {
+fn privilege_sort_key(write: &Write<AuthBlock>) -> (Option<u32>, Stamp) {
     // `None` sorts first, so a removed login ranks below level 0.
     (write.value.as_ref().map(|auth| auth.level), write.stamp())
 }

@@ -10,7 +10,7 @@ use super::{Generation, Stamp};
 /// session should have the same values. A merge still takes the minimum of each field, so that a deadline can
 /// never be extended.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Birth {
+pub struct CreationMetadata {
     /// The namespace that the session belongs to.
     pub namespace: Arc<str>,
     /// The timestamp and origin of the session's creation.
@@ -26,7 +26,7 @@ pub struct Birth {
     pub tag: u8,
 }
 
-impl Birth {
+impl CreationMetadata {
     /// Merges another copy from the same generation by taking the minimum of each field.
     ///
     /// If a Redis key was created twice concurrently, the later creation wins as a whole instead.
@@ -48,3 +48,7 @@ impl Birth {
         self.idle_timeout_ms = self.idle_timeout_ms.min(other.idle_timeout_ms);
     }
 }
+
+#[deprecated(note = "renamed to `CreationMetadata`")]
+#[doc(hidden)]
+pub type Birth = CreationMetadata;

@@ -83,22 +83,24 @@ impl Body {
         self.ids.merge(other.ids);
         self.replays.merge(other.replays);
         self.auth.merge(other.auth);
-        join(&mut self.attributes, other.attributes, Register::merge);
-        join(&mut self.counters, other.counters, Counter::merge);
+        merge_maps(&mut self.attributes, other.attributes, Register::merge);
+        merge_maps(&mut self.counters, other.counters, Counter::merge);
         if crate::injected_bug!(MergeForgetsSets) && !self.sets.is_empty() {
             return;
         }
-        join(&mut self.sets, other.sets, |mine, theirs| join(mine, theirs, super::Presence::merge));
+        merge_maps(&mut self.sets, other.sets, |local, remote| {
+            merge_maps(local, remote, super::Presence::merge)
+        });
     }
 }
 
-fn join<K: Ord, V>(mine: &mut BTreeMap<K, V>, theirs: BTreeMap<K, V>, merge: impl Fn(&mut V, V)) {
+fn merge_maps<K: Ord, V>(local: &mut BTreeMap<K, V>, remote: BTreeMap<K, V>, merge: impl Fn(&mut V, V)) {
     use std::collections::btree_map::Entry;
-    for (name, value) in theirs {
-        match mine.entry(name) {
-            Entry::Occupied(mut held) => merge(held.get_mut(), value),
-            Entry::Vacant(free) => {
-                free.insert(value);
+    for (name, value) in remote {
+        match local.entry(name) {
+            Entry::Occupied(mut existing) => merge(existing.get_mut(), value),
+            Entry::Vacant(slot) => {
+                slot.insert(value);
             }
         }
     }

@@ -27,7 +27,7 @@ pub struct Share {
 }
 
 impl Share {
-    pub(crate) fn sum(&self) -> i128 {
+    pub(crate) fn net_amount(&self) -> i128 {
         i128::from(self.added) - i128::from(self.subtracted)
     }
 }
@@ -54,21 +54,21 @@ impl Counter {
         if crate::injected_bug!(CounterSendsTheStep) {
             share = Share { origin, added: 0, subtracted: 0 };
         }
-        let side = if amount >= 0 { &mut share.added } else { &mut share.subtracted };
-        let sum = side.saturating_add(amount.unsigned_abs());
+        let total = if amount >= 0 { &mut share.added } else { &mut share.subtracted };
+        let sum = total.saturating_add(amount.unsigned_abs());
         if sum > AMOUNT_MAX {
             return Err(CounterFull);
         }
-        *side = sum;
+        *total = sum;
         let mut fragment = Self::default();
-        fragment.insert(share);
+        fragment.insert_share(share);
         Ok(fragment)
     }
 
     /// Returns the sum of all shares, clamped to the range of `i64`.
     #[must_use]
     pub fn value(&self) -> i64 {
-        clamp(self.shares().map(|share| share.sum()).sum())
+        clamp_to_i64(self.shares().map(|share| share.net_amount()).sum())
     }
 
     /// Merges another copy into this one, keeping the higher totals of each origin.
@@ -83,7 +83,7 @@ impl Counter {
     }
 
     /// Adds the share of an origin that the counter does not have yet. An empty share is ignored.
-    pub(crate) fn insert(&mut self, share: Share) {
+    pub(crate) fn insert_share(&mut self, share: Share) {
         let Share { origin, added, subtracted } = share;
         for (counter, dir) in [(added, pncounter::Dir::Pos), (subtracted, pncounter::Dir::Neg)] {
             if counter > 0 {
@@ -105,6 +105,6 @@ impl Counter {
 }
 
 /// Clamps a sum of shares to the `i64` value that clients see.
-pub(crate) fn clamp(sum: i128) -> i64 {
+pub(crate) fn clamp_to_i64(sum: i128) -> i64 {
     i64::try_from(sum).unwrap_or(if sum < 0 { i64::MIN } else { i64::MAX })
 }

@@ -7,15 +7,15 @@ use super::{DecodeError, DecodeLimits, Dot, SessionView, VersionVector};
 
 /// The name of the set in a principal's record that has one member per global logout. The dots of its members
 /// form the principal's revocation vector.
-pub(crate) const LOGOUTS: &str = "logouts";
+pub(crate) const LOGOUTS_SET: &str = "logouts";
 /// The name of the set of a principal's individually ended sessions. Each member is a session key followed by
 /// the reason.
-pub(crate) const ENDED: &str = "ended";
+pub(crate) const ENDED_SET: &str = "ended";
 
 /// Returns whether a principal's record contains a global logout or an individually ended session, without
 /// decoding its content.
-pub fn ends_any(record: &Bytes, limits: &DecodeLimits) -> Result<bool, DecodeError> {
-    SessionView::open(record, limits)?.has_set(&[ENDED, LOGOUTS])
+pub fn ends_any_session(record: &Bytes, limits: &DecodeLimits) -> Result<bool, DecodeError> {
+    SessionView::open(record, limits)?.has_any_set(&[ENDED_SET, LOGOUTS_SET])
 }
 
 /// A principal's revocation vector, which covers all of its global logouts so far.
@@ -61,6 +61,6 @@ impl PrincipalEpoch {
 
 /// Returns whether `vector` includes every write in `needed`.
 #[must_use]
-pub fn covers(held: &VersionVector, needed: &VersionVector) -> bool {
-    needed.dots.iter().all(|(origin, &seq)| held.get(origin) >= seq)
+pub fn covers(vector: &VersionVector, needed: &VersionVector) -> bool {
+    needed.dots.iter().all(|(origin, &seq)| vector.get(origin) >= seq)
 }

@@ -14,7 +14,7 @@ use super::retention::RETENTION_MS;
 /// The interval at which the garbage collection horizon advances, in milliseconds. It is long so that regions
 /// that create the same key concurrently almost always use the same horizon.
 const HORIZON_STEP_MS: u64 = 30 * DAY_MS;
-const HORIZON_STEP: u64 = HORIZON_STEP_MS << 16;
+const HORIZON_STEP_HLC: u64 = HORIZON_STEP_MS << 16;
 
 /// The version of a Redis key, which increases when the key is deleted or recreated.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -33,12 +33,12 @@ impl Generation {
 
     /// Returns the generation of the tombstone for a delete with the timestamp `hlc`.
     #[must_use]
-    pub fn deleted(self, hlc: u64) -> Self {
+    pub fn after_delete(self, hlc: u64) -> Self {
         // The epoch must increase even if this node's clock is behind the previous delete's timestamp.
         let epoch = hlc.max(self.epoch.saturating_add(1));
         // Only horizons may be multiples of the step, because `was_deleted_since` uses that to tell them from
         // deletes.
-        Self { epoch: epoch + u64::from(epoch.is_multiple_of(HORIZON_STEP)), renewal: 0 }
+        Self { epoch: epoch + u64::from(epoch.is_multiple_of(HORIZON_STEP_HLC)), renewal: 0 }
     }
 
     /// Returns the next generation within the same epoch. It still loses to a concurrent delete.
@@ -57,7 +57,7 @@ impl Generation {
         let horizon_ms = now_ms.saturating_sub(RETENTION_MS - HORIZON_STEP_MS);
         let epoch = from_wall_ms(horizon_ms - horizon_ms % HORIZON_STEP_MS);
         // On overflow, the renewal count carries into the epoch, so a key never runs out of generations.
-        let next = if self.renewal == u32::MAX { self.deleted(0).renewed() } else { self.renewed() };
+        let next = if self.renewal == u32::MAX { self.after_delete(0).renewed() } else { self.renewed() };
         next.max(Self { epoch, renewal: 1 })
     }
 
@@ -70,12 +70,12 @@ impl Generation {
     /// Returns the epoch as a number of horizon steps, for compact encoding. Returns `None` if a delete set
     /// the epoch.
     pub(super) fn horizon_number(self) -> Option<u64> {
-        self.epoch.is_multiple_of(HORIZON_STEP).then_some(self.epoch / HORIZON_STEP)
+        self.epoch.is_multiple_of(HORIZON_STEP_HLC).then_some(self.epoch / HORIZON_STEP_HLC)
     }
 
     /// Converts a number of horizon steps to an epoch. Returns `None` on overflow.
-    pub(super) fn horizon_epoch(number: u64) -> Option<u64> {
-        number.checked_mul(HORIZON_STEP)
+    pub(super) fn epoch_from_horizon_number(number: u64) -> Option<u64> {
+        number.checked_mul(HORIZON_STEP_HLC)
     }
 }
 
@@ -89,19 +89,19 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_new_key_beats_every_record_that_can_have_been_collected(
+        fn recreated_key_wins_over_any_garbage_collected_record(
             ended_ms in NOW_MS..NOW_MS + 400 * DAY_MS, later_ms in 1..400 * DAY_MS, renewal: u32,
         ) {
-            let collected = Generation { renewal, ..Generation::NONE.deleted(from_wall_ms(ended_ms)) };
+            let collected = Generation { renewal, ..Generation::NONE.after_delete(from_wall_ms(ended_ms)) };
             prop_assert!(Generation::NONE.recreated(ended_ms + RETENTION_MS + later_ms) > collected);
         }
 
         #[test]
-        fn a_delete_beats_recreations_that_had_not_seen_it(
+        fn delete_wins_over_concurrent_recreation(
             deleted_ms in NOW_MS..NOW_MS + 400 * DAY_MS, later_ms in 0..60 * DAY_MS,
         ) {
             let first = Generation::NONE.recreated(deleted_ms);
-            let tombstone = first.deleted(from_wall_ms(deleted_ms));
+            let tombstone = first.after_delete(from_wall_ms(deleted_ms));
             let unseen = first.renewed().recreated(deleted_ms + later_ms);
             prop_assert!(tombstone > unseen);
             prop_assert!(tombstone.recreated(deleted_ms + later_ms).was_deleted_since(first));
@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_is_never_used_up() {
+    fn generation_still_increases_when_renewal_overflows() {
         let last = Generation { renewal: u32::MAX, ..Generation::NONE.recreated(NOW_MS) };
         assert!(last.recreated(NOW_MS) > last);
     }

@@ -9,15 +9,15 @@ use bytes::Bytes;
 use proptest::prelude::*;
 
 use crate::session::{
-    AuthBlock, Birth, Body, Dot, Hlc, Name, Origin, Replays, ReplicaId, Revocation, Root, SecretHash,
-    Session, Stamp, Value, ValueKind, VersionVector,
+    AuthBlock, Body, CreationMetadata, Dot, Hlc, Name, Origin, Replays, ReplicaId, Revocation, SecretHash,
+    Session, SessionState, Stamp, Value, ValueKind, VersionVector,
 };
 
 pub(crate) const CREATED_MS: u64 = 1_790_000_000_000;
-pub(crate) const REPLICAS: usize = 3;
+pub(crate) const REPLICA_COUNT: usize = 3;
 
 #[derive(Clone, Debug)]
-pub enum Event {
+pub enum HistoryEvent {
     Write { replica: usize, wall_ms: u64, change: Change },
     Deliver { fragment: prop::sample::Index, replica: usize },
     Restart { replica: usize },
@@ -27,8 +27,8 @@ pub enum Event {
 pub enum Change {
     Attribute(Name, Option<Value>),
     Auth(AuthBlock),
-    Count(Name, i64),
-    Member(Name, Bytes, bool),
+    AddToCounter(Name, i64),
+    SetMembership(Name, Bytes, bool),
     Rotate { secret: u8, grace_ms: u64 },
     MarkReplay,
     Touch,
@@ -39,7 +39,7 @@ pub enum Change {
 
 /// Simulated replicas of one session, with their states and all fragments that they have produced.
 #[derive(Debug)]
-pub struct World {
+pub struct ReplicaSimulation {
     pub(crate) states: Vec<Session>,
     pub(crate) fragments: Vec<Session>,
     origins: Vec<Origin>,
@@ -47,36 +47,39 @@ pub struct World {
     clocks: Vec<Hlc>,
 }
 
-impl World {
-    pub fn run(history: &[Event]) -> Self {
-        let origins: Vec<_> = (1..).take(REPLICAS).map(|id| origin(id, 1)).collect();
+impl ReplicaSimulation {
+    pub fn run(history: &[HistoryEvent]) -> Self {
+        let origins: Vec<_> = (1..).take(REPLICA_COUNT).map(|id| origin(id, 1)).collect();
         let mut world = Self {
             // Use the middle origin as the creator, so that the origin table is not simply sorted.
-            states: vec![Session::new(birth(origins[1])).fragment(Body::default()); REPLICAS],
+            states: vec![
+                Session::new(creation_metadata(origins[1])).fragment(Body::default());
+                REPLICA_COUNT
+            ],
             fragments: Vec::new(),
             origins,
-            seqs: vec![0; REPLICAS],
-            clocks: vec![Hlc::starting_after(CREATED_MS << 16); REPLICAS],
+            seqs: vec![0; REPLICA_COUNT],
+            clocks: vec![Hlc::starting_after(CREATED_MS << 16); REPLICA_COUNT],
         };
-        world.states[1] = Session::new(birth(world.origins[1]));
+        world.states[1] = Session::new(creation_metadata(world.origins[1]));
         world.fragments.push(world.states[1].clone());
-        history.iter().for_each(|event| world.step(event));
+        history.iter().for_each(|event| world.apply_event(event));
         world
     }
 
     /// Returns the state of every replica, followed by all fragments.
-    pub fn all(&self) -> Vec<Session> {
+    pub fn states_and_fragments(&self) -> Vec<Session> {
         self.states.iter().chain(&self.fragments).cloned().collect()
     }
 
-    fn step(&mut self, event: &Event) {
+    fn apply_event(&mut self, event: &HistoryEvent) {
         match event {
-            Event::Write { replica, wall_ms, change } => self.write(*replica, *wall_ms, change),
-            Event::Deliver { fragment, replica } => {
+            HistoryEvent::Write { replica, wall_ms, change } => self.write(*replica, *wall_ms, change),
+            HistoryEvent::Deliver { fragment, replica } => {
                 let fragment = fragment.get(&self.fragments).clone();
                 self.states[*replica].merge(fragment);
             }
-            Event::Restart { replica } => {
+            HistoryEvent::Restart { replica } => {
                 self.origins[*replica].incarnation += 1;
                 self.seqs[*replica] = 0;
             }
@@ -88,44 +91,45 @@ impl World {
         let dot = Dot { origin: self.origins[replica], seq: self.seqs[replica] };
         let hlc = self.clocks[replica].tick(CREATED_MS + wall_ms);
         let state = &mut self.states[replica];
-        let Some(fragment) = fragment(state, change, dot, hlc) else { return };
+        let Some(fragment) = build_fragment(state, change, dot, hlc) else { return };
         state.merge(fragment.clone());
         self.fragments.push(fragment);
     }
 }
 
 /// Returns the fragment for `change`, or `None` if the session was revoked or a counter would overflow.
-fn fragment(state: &Session, change: &Change, dot: Dot, hlc: u64) -> Option<Session> {
-    let held = state.body()?;
+fn build_fragment(state: &Session, change: &Change, dot: Dot, hlc: u64) -> Option<Session> {
+    let current = state.body()?;
     let mut body = Body::default();
     match change.clone() {
         Change::Attribute(name, value) => {
-            let register = held.attributes.get(&name).cloned().unwrap_or_default().write(dot, hlc, value);
+            let register = current.attributes.get(&name).cloned().unwrap_or_default().write(dot, hlc, value);
             body.attributes.insert(name, register);
         }
-        Change::Auth(auth) => body.auth = held.auth.write(dot, hlc, Some(auth)),
-        Change::Count(name, amount) => {
-            let counter = held.counters.get(&name).cloned().unwrap_or_default();
+        Change::Auth(auth) => body.auth = current.auth.write(dot, hlc, Some(auth)),
+        Change::AddToCounter(name, amount) => {
+            let counter = current.counters.get(&name).cloned().unwrap_or_default();
             body.counters.insert(name, counter.add(dot.origin, amount).ok()?);
         }
-        Change::Member(name, member, add) => {
-            let members = held.sets.get(&name);
+        Change::SetMembership(name, member, add) => {
+            let members = current.sets.get(&name);
             let presence = members.and_then(|members| members.get(&member)).cloned().unwrap_or_default();
             let presence = if add { presence.add(dot) } else { presence.remove() };
             body.sets.entry(name).or_default().insert(member, presence);
         }
         Change::Rotate { secret, grace_ms } => {
-            let (stamp, secret) = (Stamp { hlc, origin: dot.origin }, SecretHash([secret; 16]));
-            body.ids = held.ids.rotate(dot, stamp, secret, grace_ms, hlc >> 16);
+            let stamp = Stamp { hlc, origin: dot.origin };
+            let secret = SecretHash([secret; 16]);
+            body.ids = current.ids.rotate(dot, stamp, secret, grace_ms, hlc >> 16);
         }
         Change::MarkReplay => body.replays = Replays::mark(dot, Stamp { hlc, origin: dot.origin }),
         Change::Touch => body.last_seen_ms = hlc >> 16,
         Change::IdleTimeout(timeout_ms) => {
             body.last_seen_ms = hlc >> 16;
-            body.idle_timeout_ms = held.idle_timeout_ms.write(dot, hlc, Some(timeout_ms));
+            body.idle_timeout_ms = current.idle_timeout_ms.write(dot, hlc, Some(timeout_ms));
         }
         Change::Lapse => {
-            return Some(state.lapsed(held.last_seen_ms, Stamp { hlc, origin: dot.origin }));
+            return Some(state.lapsed(current.last_seen_ms, Stamp { hlc, origin: dot.origin }));
         }
         Change::Revoke => {
             let stamp = Stamp { hlc, origin: dot.origin };
@@ -139,8 +143,8 @@ pub(crate) fn origin(replica: u16, incarnation: u32) -> Origin {
     Origin { replica: ReplicaId(replica), incarnation }
 }
 
-pub(crate) fn birth(creator: Origin) -> Birth {
-    Birth {
+pub(crate) fn creation_metadata(creator: Origin) -> CreationMetadata {
+    CreationMetadata {
         namespace: Arc::from("web"),
         created: Stamp { hlc: CREATED_MS << 16, origin: creator },
         absolute_deadline_ms: CREATED_MS + 12 * 3_600_000,
@@ -150,7 +154,7 @@ pub(crate) fn birth(creator: Origin) -> Birth {
     }
 }
 
-pub fn merged(parts: impl IntoIterator<Item = Session>) -> Session {
+pub fn merge_all(parts: impl IntoIterator<Item = Session>) -> Session {
     let merged = parts.into_iter().reduce(|mut all, part| {
         all.merge(part);
         all
@@ -159,34 +163,34 @@ pub fn merged(parts: impl IntoIterator<Item = Session>) -> Session {
 }
 
 pub fn is_revoked(session: &Session) -> bool {
-    matches!(session.root, Root::Revoked(_))
+    matches!(session.root, SessionState::Revoked(_))
 }
 
-pub fn history() -> impl Strategy<Value = Vec<Event>> {
-    prop::collection::vec(event(change()), 0..40)
+pub fn any_history() -> impl Strategy<Value = Vec<HistoryEvent>> {
+    prop::collection::vec(any_event(any_change()), 0..40)
 }
 
 /// Generates histories without revocations or lapses, which would discard the content under test.
-pub fn living_history() -> impl Strategy<Value = Vec<Event>> {
-    prop::collection::vec(event(living_change()), 0..40)
+pub fn any_live_history() -> impl Strategy<Value = Vec<HistoryEvent>> {
+    prop::collection::vec(any_event(any_live_change()), 0..40)
 }
 
-fn event(change: impl Strategy<Value = Change>) -> impl Strategy<Value = Event> {
-    let replica = 0..REPLICAS;
+fn any_event(change: impl Strategy<Value = Change>) -> impl Strategy<Value = HistoryEvent> {
+    let replica = 0..REPLICA_COUNT;
     let write = (replica.clone(), 0..5_000_000_u64, change);
     prop_oneof![
-        10 => write.prop_map(|(replica, wall_ms, change)| Event::Write { replica, wall_ms, change }),
+        10 => write.prop_map(|(replica, wall_ms, change)| HistoryEvent::Write { replica, wall_ms, change }),
         12 => (any::<prop::sample::Index>(), replica.clone())
-            .prop_map(|(fragment, replica)| Event::Deliver { fragment, replica }),
-        1 => replica.prop_map(|replica| Event::Restart { replica }),
+            .prop_map(|(fragment, replica)| HistoryEvent::Deliver { fragment, replica }),
+        1 => replica.prop_map(|replica| HistoryEvent::Restart { replica }),
     ]
 }
 
-fn change() -> impl Strategy<Value = Change> {
-    prop_oneof![30 => living_change(), 1 => Just(Change::Lapse), 1 => Just(Change::Revoke)]
+fn any_change() -> impl Strategy<Value = Change> {
+    prop_oneof![30 => any_live_change(), 1 => Just(Change::Lapse), 1 => Just(Change::Revoke)]
 }
 
-fn living_change() -> impl Strategy<Value = Change> {
+fn any_live_change() -> impl Strategy<Value = Change> {
     let name = || prop_oneof![Just("a"), Just("b"), Just("a longer name, with ü")].prop_map(Name::from);
     let bytes = || prop::collection::vec(any::<u8>(), 0..4).prop_map(Bytes::from);
     let member = prop_oneof![Just("x"), Just("y")].prop_map(Bytes::from);
@@ -194,9 +198,9 @@ fn living_change() -> impl Strategy<Value = Change> {
     let value = (kind, bytes()).prop_map(|(kind, bytes)| Value { kind, bytes });
     prop_oneof![
         4 => (name(), prop::option::of(value)).prop_map(|(name, value)| Change::Attribute(name, value)),
-        1 => auth().prop_map(Change::Auth),
-        2 => (name(), prop_oneof![-9..9_i64, any::<i64>()]).prop_map(|(name, by)| Change::Count(name, by)),
-        3 => (name(), member, any::<bool>()).prop_map(|(name, member, add)| Change::Member(name, member, add)),
+        1 => any_auth_block().prop_map(Change::Auth),
+        2 => (name(), prop_oneof![-9..9_i64, any::<i64>()]).prop_map(|(name, by)| Change::AddToCounter(name, by)),
+        3 => (name(), member, any::<bool>()).prop_map(|(name, member, add)| Change::SetMembership(name, member, add)),
         3 => (1..9_u8, prop_oneof![Just(0), Just(60_000_u64)])
             .prop_map(|(secret, grace_ms)| Change::Rotate { secret, grace_ms }),
         1 => Just(Change::MarkReplay),
@@ -205,7 +209,7 @@ fn living_change() -> impl Strategy<Value = Change> {
     ]
 }
 
-fn auth() -> impl Strategy<Value = AuthBlock> {
+fn any_auth_block() -> impl Strategy<Value = AuthBlock> {
     let epoch = prop::collection::btree_map((1..4_u16).prop_map(|id| origin(id, 7)), 1..300_u64, 0..3);
     ("[a-c]", 0..3_u32, 0..2_usize, any::<u64>(), epoch).prop_map(|(principal, level, texts, at, dots)| {
         AuthBlock {

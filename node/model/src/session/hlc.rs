@@ -63,7 +63,7 @@ impl Hlc {
     /// Timestamps decide only between concurrent writes, so a new write still replaces every write that it
     /// has seen. However, if this node loses a future-dated write in a crash while a peer keeps it, that
     /// write can win over the node's later writes.
-    pub fn leave_future(&mut self, wall_ms: u64, offset_max_ms: u64) {
+    pub fn rewind_if_ahead(&mut self, wall_ms: u64, offset_max_ms: u64) {
         if (self.last >> 16).saturating_sub(wall_ms) > offset_max_ms {
             self.last = from_wall_ms(wall_ms);
         }
@@ -76,12 +76,20 @@ pub fn from_wall_ms(wall_ms: u64) -> u64 {
     wall_ms.min((1 << 48) - 1) << 16
 }
 
+impl Hlc {
+    #[deprecated(note = "renamed to `rewind_if_ahead`")]
+    #[doc(hidden)]
+    pub fn leave_future(&mut self, wall_ms: u64, offset_max_ms: u64) {
+        self.rewind_if_ahead(wall_ms, offset_max_ms)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn ticks_rise_while_the_wall_stands_still_or_steps_back() {
+    fn timestamps_increase_when_the_wall_clock_stalls_or_goes_backward() {
         let mut clock = Hlc::default();
         let first = clock.tick(1_000);
         let second = clock.tick(1_000);
@@ -92,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn observing_lifts_later_ticks() {
+    fn ticks_exceed_an_observed_timestamp() {
         let mut clock = Hlc::default();
         let remote = (1_400 << 16) + 7;
         assert_eq!(clock.observe(remote, 1_000, 500), Ok(()));
@@ -100,24 +108,24 @@ mod tests {
     }
 
     #[test]
-    fn a_stamp_from_the_future_changes_nothing() {
+    fn rejects_a_future_timestamp_without_advancing() {
         let mut clock = Hlc::starting_after(5);
-        let refused = clock.observe(1_501 << 16, 1_000, 500);
-        assert_eq!(refused, Err(TooFarAhead { ahead_ms: 501, offset_max_ms: 500 }));
+        let rejected = clock.observe(1_501 << 16, 1_000, 500);
+        assert_eq!(rejected, Err(TooFarAhead { ahead_ms: 501, offset_max_ms: 500 }));
         assert_eq!(clock.last(), 5);
     }
 
     #[test]
-    fn stamps_of_a_wrong_clock_are_left_behind() {
+    fn rewinds_only_when_ahead_by_more_than_the_maximum_offset() {
         let mut clock = Hlc::starting_after(2_000 << 16);
-        clock.leave_future(1_500, 500);
+        clock.rewind_if_ahead(1_500, 500);
         assert_eq!(clock.last(), 2_000 << 16, "a peer's stamp may be that far ahead");
-        clock.leave_future(1_499, 500);
+        clock.rewind_if_ahead(1_499, 500);
         assert_eq!(clock.tick(1_499), (1_499 << 16) + 1);
     }
 
     #[test]
-    fn a_full_counter_carries() {
+    fn counter_overflow_carries_into_milliseconds() {
         let mut clock = Hlc::starting_after((1_000 << 16) + 0xffff);
         assert_eq!(clock.tick(1_000), 1_001 << 16);
     }

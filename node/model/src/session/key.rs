@@ -44,7 +44,7 @@ impl PartialOrd for Key {
 
 /// A buffer for the bytes to hash. Hashing a short input in one call is faster than streaming it through a
 /// hasher.
-type Input = SmallVec<[u8; 128]>;
+type HashInput = SmallVec<[u8; 128]>;
 
 const LOCATOR_CONTEXT: &str = "sojourn 2026-11 session locator v1";
 
@@ -52,7 +52,7 @@ const LOCATOR_CONTEXT: &str = "sojourn 2026-11 session locator v1";
 static LOCATOR_KEY: LazyLock<ContextKey> = LazyLock::new(|| hash_derive_key_context(LOCATOR_CONTEXT));
 
 /// The first two bytes of every key in the global partition. No session key starts with them.
-const GLOBAL: [u8; 2] = [0xff; 2];
+const GLOBAL_PREFIX: [u8; 2] = [0xff; 2];
 
 impl Key {
     /// Derives a session key from the namespace and the session ID.
@@ -61,12 +61,13 @@ impl Key {
         Self::derive_from_bytes(secret, namespace, session_id.as_bytes())
     }
 
+    /// Derives the key of a session ID that need not be valid UTF-8.
     pub fn derive_from_bytes(secret: &[u8; 32], namespace: &str, session_id: &[u8]) -> Self {
         let mut key = [0; 16];
-        let mut input = Input::from_slice(namespace.as_bytes());
+        let mut input = HashInput::from_slice(namespace.as_bytes());
         input.push(0);
         input.extend_from_slice(session_id);
-        key[..2].copy_from_slice(&locator(&input));
+        key[..2].copy_from_slice(&hash_locator(&input));
         key[2..].copy_from_slice(&blake3::keyed_hash(secret, &input).as_bytes()[..14]);
         Self(key)
     }
@@ -76,11 +77,12 @@ impl Key {
     #[must_use]
     pub fn global(secret: &[u8; 32], kind: &str, parts: &[&str]) -> Self {
         let mut key = [0; 16];
-        key[..2].copy_from_slice(&GLOBAL);
+        key[..2].copy_from_slice(&GLOBAL_PREFIX);
         let parts = std::iter::once(&kind).chain(parts);
         // This runs for requests of logged-in sessions. Filling a presized buffer is much faster than
         // extending a `SmallVec`.
-        let mut input = Input::from_elem(0, parts.clone().map(|part| size_of::<u64>() + part.len()).sum());
+        let mut input =
+            HashInput::from_elem(0, parts.clone().map(|part| size_of::<u64>() + part.len()).sum());
         let mut rest = &mut input[..];
         for part in parts {
             // The length prefix keeps different lists of parts from producing the same input.
@@ -96,7 +98,7 @@ impl Key {
     /// `count` is the number of session partitions: a power of two, at most 32,768.
     #[must_use]
     pub fn partition(&self, count: u32) -> Partition {
-        if self.0[..2] == GLOBAL {
+        if self.0[..2] == GLOBAL_PREFIX {
             return Partition::global(count);
         }
         let leading = u32::from(u16::from_be_bytes([self.0[0], self.0[1]]));
@@ -106,12 +108,12 @@ impl Key {
 }
 
 /// Returns the first two bytes of a session key, which select its partition.
-fn locator(input: &[u8]) -> [u8; 2] {
+fn hash_locator(input: &[u8]) -> [u8; 2] {
     let hash = blake3::Hasher::new_from_context_key(&LOCATOR_KEY).update(input).finalize();
     match [hash.as_bytes()[0], hash.as_bytes()[1]] {
         // This prefix is reserved. With at most 32,768 partitions, flipping the last bit does not change the
         // partition.
-        GLOBAL => [0xff, 0xfe],
+        GLOBAL_PREFIX => [0xff, 0xfe],
         locator => locator,
     }
 }

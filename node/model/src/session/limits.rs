@@ -72,12 +72,12 @@ impl SessionLimits {
     /// and a principal can have many sessions.
     #[must_use]
     pub fn global() -> Self {
-        const FOR_EVER_MS: u64 = 1_000 * 365 * DAY_MS;
+        const FOREVER_MS: u64 = 1_000 * 365 * DAY_MS;
         Self {
             set_members_max: 16_384,
             session_bytes_max: 1 << 20,
-            idle_timeout_ms_max: FOR_EVER_MS,
-            absolute_timeout_ms_max: FOR_EVER_MS,
+            idle_timeout_ms_max: FOREVER_MS,
+            absolute_timeout_ms_max: FOREVER_MS,
             ..Self::default()
         }
     }
@@ -130,14 +130,14 @@ impl SessionLimits {
     /// Returns a [`LimitsError`] for the first setting that is out of range.
     pub fn validate(&self) -> Result<(), LimitsError> {
         let session_bytes = self.session_bytes_max as u64;
-        within("session_bytes_max", session_bytes, 1_024, SESSION_BYTES_CEILING)?;
+        check_range("session_bytes_max", session_bytes, 1_024, SESSION_BYTES_CEILING)?;
         for (field, count) in [
             ("attributes_max", self.attributes_max),
             ("counters_max", self.counters_max),
             ("sets_max", self.sets_max),
             ("set_members_max", self.set_members_max),
         ] {
-            within(field, count as u64, 0, 16_384)?;
+            check_range(field, count as u64, 0, 16_384)?;
         }
         for (field, bytes) in [
             ("name_bytes_max", self.name_bytes_max),
@@ -145,24 +145,35 @@ impl SessionLimits {
             ("member_bytes_max", self.member_bytes_max),
             ("auth_bytes_max", self.auth_bytes_max),
         ] {
-            within(field, bytes as u64, 1, session_bytes)?;
+            check_range(field, bytes as u64, 1, session_bytes)?;
         }
-        self.validate_times()
+        self.validate_timeouts()
     }
 
-    fn validate_times(&self) -> Result<(), LimitsError> {
-        let (idle_max, absolute_max) = (self.idle_timeout_ms_max, self.absolute_timeout_ms_max);
-        within("idle_timeout_ms_max", idle_max, 1, TIMEOUT_MS_CEILING)?;
-        within("idle_timeout_ms_min", self.idle_timeout_ms_min, 1, idle_max)?;
-        within("idle_timeout_ms_default", self.idle_timeout_ms_default, self.idle_timeout_ms_min, idle_max)?;
-        within("absolute_timeout_ms_max", absolute_max, 1, TIMEOUT_MS_CEILING)?;
-        within("absolute_timeout_ms_min", self.absolute_timeout_ms_min, 1, absolute_max)?;
+    fn validate_timeouts(&self) -> Result<(), LimitsError> {
+        let idle_max = self.idle_timeout_ms_max;
+        let absolute_max = self.absolute_timeout_ms_max;
+        check_range("idle_timeout_ms_max", idle_max, 1, TIMEOUT_MS_CEILING)?;
+        check_range("idle_timeout_ms_min", self.idle_timeout_ms_min, 1, idle_max)?;
+        check_range(
+            "idle_timeout_ms_default",
+            self.idle_timeout_ms_default,
+            self.idle_timeout_ms_min,
+            idle_max,
+        )?;
+        check_range("absolute_timeout_ms_max", absolute_max, 1, TIMEOUT_MS_CEILING)?;
+        check_range("absolute_timeout_ms_min", self.absolute_timeout_ms_min, 1, absolute_max)?;
         let absolute_min = self.absolute_timeout_ms_min;
-        within("absolute_timeout_ms_default", self.absolute_timeout_ms_default, absolute_min, absolute_max)
+        check_range(
+            "absolute_timeout_ms_default",
+            self.absolute_timeout_ms_default,
+            absolute_min,
+            absolute_max,
+        )
     }
 }
 
-fn within(field: &'static str, actual: u64, min: u64, max: u64) -> Result<(), LimitsError> {
+fn check_range(field: &'static str, actual: u64, min: u64, max: u64) -> Result<(), LimitsError> {
     if (min..=max).contains(&actual) { Ok(()) } else { Err(LimitsError { field, actual, min, max }) }
 }
 
@@ -183,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn a_default_time_out_must_lie_within_its_range() {
+    fn rejects_out_of_range_timeouts() {
         let limits = SessionLimits { idle_timeout_ms_default: 10, ..SessionLimits::default() };
         assert_eq!(limits.validate().unwrap_err().field, "idle_timeout_ms_default");
         let limits = SessionLimits { absolute_timeout_ms_max: 10 * TIMEOUT_MS_CEILING, ..limits };

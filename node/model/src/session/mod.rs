@@ -36,9 +36,9 @@ pub mod view;
 
 pub use auth::AuthBlock;
 pub use auth::AuthView;
-pub use birth::Birth;
+pub use birth::CreationMetadata;
 pub use body::Body;
-pub use codec::{DecodeError, DecodeLimits, Unread};
+pub use codec::{DecodeError, DecodeLimits, SkippedCounts};
 pub use counter::Counter;
 pub use dot::{Dot, Origin, ReplicaId, VersionVector};
 pub use epoch::PrincipalEpoch;
@@ -49,12 +49,17 @@ pub use limits::SessionLimits;
 pub use presence::{Members, Presence};
 pub use register::{Register, Write};
 pub use replays::{Replay, Replays};
-pub use retired::Retired;
+pub use retired::RetiredOrigins;
 pub use revocation::Revocation;
-pub use rotation::{IdVerdict, Replaced, Rotation};
+pub use rotation::{IdVerdict, ReplacedId, Rotation};
 pub use secret::SecretHash;
 pub use stamp::Stamp;
-pub use state::{Liveness, Root, Session};
+pub use state::{Liveness, Session, SessionState};
 pub use value::{AttributeRef, AttributeRefs, ValueView};
 pub use value::{Name, Value, ValueKind};
 pub use view::SessionView;
+
+// Former names of the items above.
+#[allow(deprecated, reason = "released paths keep working")]
+#[doc(hidden)]
+pub use {self::birth::Birth, self::codec::Unread, self::rotation::Replaced, self::state::Root};

@@ -25,7 +25,7 @@ impl Presence {
     #[must_use]
     pub fn add(&self, dot: Dot) -> Self {
         let mut added = self.clone();
-        added.insert(dot, true);
+        added.record_addition(dot, true);
         added
     }
 
@@ -55,16 +55,16 @@ impl Presence {
 
     /// Returns two version vectors: one of all known additions, and one of the additions that have not been
     /// removed.
-    pub(crate) fn clocks(&self) -> (VersionVector, VersionVector) {
+    pub(crate) fn addition_vectors(&self) -> (VersionVector, VersionVector) {
         let read = self.crdt.contains(&());
         (read.add_clock, read.rm_clock)
     }
 
     /// Records the addition `dot`. If `is_active` is false, the addition is recorded as already removed.
-    pub(crate) fn insert(&mut self, dot: Dot, in_force: bool) {
+    pub(crate) fn record_addition(&mut self, dot: Dot, is_active: bool) {
         // An `Add` without members advances only the clock, which is how an ORSWOT represents a removed
         // addition.
-        let members = if in_force { vec![()] } else { Vec::new() };
+        let members = if is_active { vec![()] } else { Vec::new() };
         self.crdt.apply(orswot::Op::Add { dot: dot.into(), members });
     }
 }

@@ -45,7 +45,7 @@ impl<T> Write<T> {
             && other.seen.dots.iter().all(|(&origin, &seq)| self.covers(Dot { origin, seq }))
     }
 
-    fn order(&self) -> impl Ord + '_ {
+    fn canonical_sort_key(&self) -> impl Ord + '_ {
         (self.dot, &self.seen.dots)
     }
 }
@@ -94,22 +94,22 @@ impl<T: Clone + PartialEq> Register<T> {
         // Fast path: most incoming writes supersede all local ones, and the full merge would give the same
         // result.
         match &other.writes[..] {
-            [newest] if self.writes.iter().all(|mine| newest.supersedes(mine)) => *self = other,
-            _ => self.join(other),
+            [newest] if self.writes.iter().all(|local| newest.supersedes(local)) => *self = other,
+            _ => self.merge_via_crdt(other),
         }
     }
 
     /// Merges another copy through `MVReg`, without the fast paths of `merge`.
-    pub(crate) fn join(&mut self, other: Self) {
-        let races =
-            |theirs: &Write<T>| self.writes.iter().any(|mine| mine.clock().concurrent(&theirs.clock()));
-        if crate::injected_bug!(FirstValueStays) && other.writes.iter().any(races) {
+    pub(crate) fn merge_via_crdt(&mut self, other: Self) {
+        let is_concurrent =
+            |remote: &Write<T>| self.writes.iter().any(|local| local.clock().concurrent(&remote.clock()));
+        if crate::injected_bug!(FirstValueStays) && other.writes.iter().any(is_concurrent) {
             return;
         }
         let mut merged = into_crdt(std::mem::take(&mut self.writes));
         merged.merge(into_crdt(other.writes));
         self.writes = merged.read().val;
-        self.writes.sort_unstable_by(|a, b| a.order().cmp(&b.order()));
+        self.writes.sort_unstable_by(|a, b| a.canonical_sort_key().cmp(&b.canonical_sort_key()));
     }
 }
 
@@ -142,7 +142,8 @@ impl<T> Register<T> {
     /// Builds a register from its writes. Returns `None` unless they are in canonical order and pairwise
     /// concurrent.
     pub(crate) fn from_writes(writes: Vec<Write<T>>) -> Option<Self> {
-        let ascending = writes.windows(2).all(|pair| pair[0].order() < pair[1].order());
+        let ascending =
+            writes.windows(2).all(|pair| pair[0].canonical_sort_key() < pair[1].canonical_sort_key());
         let concurrent = || {
             let clocks: Vec<_> = writes.iter().map(Write::clock).collect();
             (1..clocks.len()).all(|i| clocks[..i].iter().all(|clock| clock.concurrent(&clocks[i])))

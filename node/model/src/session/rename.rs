@@ -10,8 +10,8 @@ use super::counter::Share;
 use super::replays::{Replay, Replays};
 use super::rotation::Rotation;
 use super::{
-    AuthBlock, Body, Counter, Dot, Members, Origin, Presence, Register, ReplicaId, Root, Session, Stamp,
-    VersionVector, Write,
+    AuthBlock, Body, Counter, Dot, Members, Origin, Presence, Register, ReplicaId, Session, SessionState,
+    Stamp, VersionVector, Write,
 };
 
 /// The lowest foreign replica ID. IDs from this value up are never assigned to nodes, and identify writers in
@@ -32,7 +32,7 @@ impl Origin {
     /// The mapping is deterministic. An origin that is already foreign stays the same, regardless of which
     /// cluster it was imported from.
     #[must_use]
-    pub fn of_cluster(self, lineage: &[u8; 16]) -> Self {
+    pub fn to_foreign(self, lineage: &[u8; 16]) -> Self {
         if self.is_foreign() {
             return self;
         }
@@ -51,151 +51,179 @@ impl Session {
     /// Returns this session with `map_origin` applied to all of its origins, or `None` if two origins
     /// collide.
     #[must_use]
-    pub fn renamed(mut self, name: &dyn Fn(Origin) -> Origin) -> Option<Self> {
-        self.birth.created = stamp(self.birth.created, name);
+    pub fn with_renamed_origins(mut self, map_origin: &dyn Fn(Origin) -> Origin) -> Option<Self> {
+        self.birth.created = rename_in_stamp(self.birth.created, map_origin);
         self.root = match self.root {
-            Root::Live(it) => Root::Live(body(&it, name)?),
-            Root::Revoked(mut revocation) => {
-                revocation.stamp = stamp(revocation.stamp, name);
-                Root::Revoked(revocation)
+            SessionState::Live(it) => SessionState::Live(rename_in_body(&it, map_origin)?),
+            SessionState::Revoked(mut revocation) => {
+                revocation.stamp = rename_in_stamp(revocation.stamp, map_origin);
+                SessionState::Revoked(revocation)
             }
         };
         Some(self)
     }
 }
 
-fn stamp(stamp: Stamp, name: &dyn Fn(Origin) -> Origin) -> Stamp {
-    Stamp { origin: name(stamp.origin), ..stamp }
+fn rename_in_stamp(stamp: Stamp, map_origin: &dyn Fn(Origin) -> Origin) -> Stamp {
+    Stamp { origin: map_origin(stamp.origin), ..stamp }
 }
 
-fn body(body: &Body, name: &dyn Fn(Origin) -> Origin) -> Option<Body> {
-    let login =
-        |auth: &AuthBlock| Some(AuthBlock { epoch_seen: vector(&auth.epoch_seen, name)?, ..auth.clone() });
+fn rename_in_body(body: &Body, map_origin: &dyn Fn(Origin) -> Origin) -> Option<Body> {
+    let login = |auth: &AuthBlock| {
+        Some(AuthBlock { epoch_seen: rename_in_vector(&auth.epoch_seen, map_origin)?, ..auth.clone() })
+    };
     Some(Body {
         last_seen_ms: body.last_seen_ms,
-        idle_timeout_ms: register(&body.idle_timeout_ms, name, |timeout_ms| Some(*timeout_ms))?,
-        lapsed: body.lapsed.map(|lapsed| stamp(lapsed, name)),
-        auth: register(&body.auth, name, login)?,
-        attributes: each(&body.attributes, |it| register(it, name, |value| Some(value.clone())))?,
-        counters: each(&body.counters, |it| counter(it, name))?,
-        sets: each(&body.sets, |it| members(it, name))?,
-        ids: register(&body.ids, name, |it| Some(rotation(it, name)))?,
-        replays: replays(&body.replays, name)?,
+        idle_timeout_ms: rename_in_register(&body.idle_timeout_ms, map_origin, |timeout_ms| {
+            Some(*timeout_ms)
+        })?,
+        lapsed: body.lapsed.map(|lapsed| rename_in_stamp(lapsed, map_origin)),
+        auth: rename_in_register(&body.auth, map_origin, login)?,
+        attributes: try_map_values(&body.attributes, |it| {
+            rename_in_register(it, map_origin, |value| Some(value.clone()))
+        })?,
+        counters: try_map_values(&body.counters, |it| rename_in_counter(it, map_origin))?,
+        sets: try_map_values(&body.sets, |it| rename_in_members(it, map_origin))?,
+        ids: rename_in_register(&body.ids, map_origin, |it| Some(rename_in_rotation(it, map_origin)))?,
+        replays: rename_in_replays(&body.replays, map_origin)?,
     })
 }
 
-fn rotation(of: &Rotation, name: &dyn Fn(Origin) -> Origin) -> Rotation {
-    Rotation { cut: of.cut.map(|cut| stamp(cut, name)), ..of.clone() }
+fn rename_in_rotation(original: &Rotation, map_origin: &dyn Fn(Origin) -> Origin) -> Rotation {
+    Rotation { cut: original.cut.map(|cut| rename_in_stamp(cut, map_origin)), ..original.clone() }
 }
 
-fn replays(of: &Replays, name: &dyn Fn(Origin) -> Origin) -> Option<Replays> {
-    if of.is_empty() {
+fn rename_in_replays(original: &Replays, map_origin: &dyn Fn(Origin) -> Origin) -> Option<Replays> {
+    if original.is_empty() {
         return Some(Replays::default());
     }
     let renamed = |mark: &Replay| {
-        let dot = Dot { origin: name(mark.dot.origin), seq: mark.dot.seq };
+        let dot = Dot { origin: map_origin(mark.dot.origin), seq: mark.dot.seq };
         Replay { dot, ..*mark }
     };
-    let mut marks: Vec<Replay> = of.marks().iter().map(renamed).collect();
+    let mut marks: Vec<Replay> = original.marks().iter().map(renamed).collect();
     marks.sort_unstable();
     Replays::from_marks(marks)
 }
 
-fn each<K: Ord + Clone, V>(of: &BTreeMap<K, V>, rename: impl Fn(&V) -> Option<V>) -> Option<BTreeMap<K, V>> {
-    of.iter().map(|(key, value)| Some((key.clone(), rename(value)?))).collect()
+fn try_map_values<K: Ord + Clone, V>(
+    original: &BTreeMap<K, V>,
+    rename: impl Fn(&V) -> Option<V>,
+) -> Option<BTreeMap<K, V>> {
+    original.iter().map(|(key, value)| Some((key.clone(), rename(value)?))).collect()
 }
 
-fn vector(of: &VersionVector, name: &dyn Fn(Origin) -> Origin) -> Option<VersionVector> {
-    let dots: BTreeMap<Origin, u64> = of.dots.iter().map(|(&origin, &seq)| (name(origin), seq)).collect();
-    (dots.len() == of.dots.len()).then_some(VersionVector { dots })
+fn rename_in_vector(
+    original: &VersionVector,
+    map_origin: &dyn Fn(Origin) -> Origin,
+) -> Option<VersionVector> {
+    let dots: BTreeMap<Origin, u64> =
+        original.dots.iter().map(|(&origin, &seq)| (map_origin(origin), seq)).collect();
+    (dots.len() == original.dots.len()).then_some(VersionVector { dots })
 }
 
-fn register<T: Clone + PartialEq>(
-    of: &Register<T>,
-    name: &dyn Fn(Origin) -> Origin,
+fn rename_in_register<T: Clone + PartialEq>(
+    original: &Register<T>,
+    map_origin: &dyn Fn(Origin) -> Origin,
     value: impl Fn(&T) -> Option<T>,
 ) -> Option<Register<T>> {
     let renamed = |write: &Write<T>| {
         let value = match &write.value {
-            Some(held) => Some(value(held)?),
+            Some(old_value) => Some(value(old_value)?),
             None => None,
         };
-        let dot = Dot { origin: name(write.dot.origin), seq: write.dot.seq };
-        Some(Write { dot, hlc: write.hlc, seen: vector(&write.seen, name)?, value })
+        let dot = Dot { origin: map_origin(write.dot.origin), seq: write.dot.seq };
+        Some(Write { dot, hlc: write.hlc, seen: rename_in_vector(&write.seen, map_origin)?, value })
     };
-    let mut writes: Vec<Write<T>> = of.writes().iter().map(renamed).collect::<Option<_>>()?;
+    let mut writes: Vec<Write<T>> = original.writes().iter().map(renamed).collect::<Option<_>>()?;
     // Renaming changes the order of the origins, so the canonical order must be restored.
     writes.sort_by(|a, b| (a.dot, &a.seen.dots).cmp(&(b.dot, &b.seen.dots)));
     Register::from_writes(writes)
 }
 
-fn counter(of: &Counter, name: &dyn Fn(Origin) -> Origin) -> Option<Counter> {
+fn rename_in_counter(original: &Counter, map_origin: &dyn Fn(Origin) -> Origin) -> Option<Counter> {
     let mut renamed = Counter::default();
-    for share in of.shares() {
-        renamed.insert(Share { origin: name(share.origin), ..share });
+    for share in original.shares() {
+        renamed.insert_share(Share { origin: map_origin(share.origin), ..share });
     }
-    let is_injective = renamed.shares().len() == of.shares().len();
+    let is_injective = renamed.shares().len() == original.shares().len();
     is_injective.then_some(renamed)
 }
 
-fn members(of: &Members, name: &dyn Fn(Origin) -> Origin) -> Option<Members> {
-    each(of, |presence| {
-        let (additions, in_force) = presence.clocks();
+fn rename_in_members(original: &Members, map_origin: &dyn Fn(Origin) -> Origin) -> Option<Members> {
+    try_map_values(original, |presence| {
+        let (additions, active) = presence.addition_vectors();
         // The result is unused: this only checks that no two origins collide.
-        vector(&additions, name)?;
+        rename_in_vector(&additions, map_origin)?;
         let mut renamed = Presence::default();
         for (&origin, &seq) in &additions.dots {
-            renamed.insert(Dot { origin: name(origin), seq }, in_force.get(&origin) == seq);
+            renamed.record_addition(Dot { origin: map_origin(origin), seq }, active.get(&origin) == seq);
         }
         Some(renamed)
     })
+}
+
+impl Origin {
+    #[deprecated(note = "renamed to `to_foreign`")]
+    #[doc(hidden)]
+    pub fn of_cluster(self, lineage: &[u8; 16]) -> Self {
+        self.to_foreign(lineage)
+    }
+}
+
+impl Session {
+    #[deprecated(note = "renamed to `with_renamed_origins`")]
+    #[doc(hidden)]
+    pub fn renamed(self, map_origin: &dyn Fn(Origin) -> Origin) -> Option<Self> {
+        self.with_renamed_origins(map_origin)
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
 
-    use super::super::history::{World, history};
+    use super::super::history::{ReplicaSimulation, any_history};
     use super::*;
 
     const LINEAGE: [u8; 16] = [7; 16];
 
-    fn foreign(session: &Session) -> Session {
-        session.clone().renamed(&|origin| origin.of_cluster(&LINEAGE)).unwrap()
+    fn with_foreign_origins(session: &Session) -> Session {
+        session.clone().with_renamed_origins(&|origin| origin.to_foreign(&LINEAGE)).unwrap()
     }
 
     proptest! {
         #[test]
-        fn renaming_is_a_homomorphism(history in history(), picks in any::<[prop::sample::Index; 2]>()) {
-            let all = World::run(&history).all();
+        fn renaming_commutes_with_merge(history in any_history(), picks in any::<[prop::sample::Index; 2]>()) {
+            let all = ReplicaSimulation::run(&history).states_and_fragments();
             let [a, b] = picks.map(|pick| pick.get(&all).clone());
             let mut merged = a.clone();
             merged.merge(b.clone());
-            let mut apart = foreign(&a);
-            apart.merge(foreign(&b));
-            prop_assert_eq!(&apart, &foreign(&merged), "merged before or after is the same");
-            prop_assert_eq!(foreign(&apart), apart.clone(), "a name that is foreign stays");
+            let mut apart = with_foreign_origins(&a);
+            apart.merge(with_foreign_origins(&b));
+            prop_assert_eq!(&apart, &with_foreign_origins(&merged), "merged before or after is the same");
+            prop_assert_eq!(with_foreign_origins(&apart), apart.clone(), "a name that is foreign stays");
             let read = Session::decode(&apart.encode(), &super::super::DecodeLimits::default());
             prop_assert_eq!(read, Ok(apart));
         }
 
         #[test]
-        fn nobody_keeps_a_name(history in history()) {
-            for session in World::run(&history).all() {
+        fn every_origin_becomes_foreign(history in any_history()) {
+            for session in ReplicaSimulation::run(&history).states_and_fragments() {
                 let all_foreign = std::cell::Cell::new(true);
                 let look = |origin: Origin| {
                     all_foreign.set(all_foreign.get() && origin.is_foreign());
                     origin
                 };
-                prop_assert!(foreign(&session).renamed(&look).is_some());
+                prop_assert!(with_foreign_origins(&session).with_renamed_origins(&look).is_some());
                 prop_assert!(all_foreign.get());
             }
         }
 
         #[test]
-        fn values_stay(history in history()) {
-            for session in World::run(&history).all() {
-                let renamed = foreign(&session);
+        fn renaming_preserves_values(history in any_history()) {
+            for session in ReplicaSimulation::run(&history).states_and_fragments() {
+                let renamed = with_foreign_origins(&session);
                 let Some((before, after)) = session.body().zip(renamed.body()) else { continue };
                 for (name, counter) in &before.counters {
                     prop_assert_eq!(after.counters[name].value(), counter.value());
@@ -213,20 +241,21 @@ mod tests {
     }
 
     #[test]
-    fn foreign_names_are_no_nodes_and_differ_between_clusters() {
+    fn foreign_origins_differ_from_local_ones_and_between_clusters() {
         let origin = Origin { replica: ReplicaId(1), incarnation: 9 };
-        let (one, other) = (origin.of_cluster(&LINEAGE), origin.of_cluster(&[8; 16]));
+        let one = origin.to_foreign(&LINEAGE);
+        let other = origin.to_foreign(&[8; 16]);
         assert!(one.is_foreign() && other.is_foreign() && !origin.is_foreign());
         assert_ne!(one, other);
-        assert_eq!(one.of_cluster(&[8; 16]), one);
+        assert_eq!(one.to_foreign(&[8; 16]), one);
     }
 
     #[test]
-    fn writers_that_would_become_one_are_refused() {
+    fn rejects_colliding_origins() {
         let [one, two] = [1, 2].map(|id| Origin { replica: ReplicaId(id), incarnation: 1 });
         let counter = |origin| Counter::default().add(origin, 1).unwrap();
         let mut both = counter(one);
         both.merge(counter(two));
-        assert_eq!(super::counter(&both, &|_| one), None);
+        assert_eq!(super::rename_in_counter(&both, &|_| one), None);
     }
 }

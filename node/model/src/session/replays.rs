@@ -34,7 +34,7 @@ impl Replays {
     /// Returns whether the rate limit allows `replica` to record another replay at `now_ms`, in milliseconds
     /// since the Unix epoch.
     #[must_use]
-    pub fn is_due(&self, replica: ReplicaId, now_ms: u64) -> bool {
+    pub fn may_record(&self, replica: ReplicaId, now_ms: u64) -> bool {
         let is_fresh = |mark: &&Replay| now_ms.saturating_sub(mark.hlc >> 16) < REPLAY_INTERVAL_MS;
         let fresh = self.marks.iter().filter(is_fresh);
         // If the list is full of recent replays, this node's own may have been pushed out. Waiting keeps
@@ -74,25 +74,36 @@ impl Replays {
     }
 }
 
+impl Replays {
+    #[deprecated(note = "renamed to `may_record`")]
+    #[doc(hidden)]
+    pub fn is_due(&self, replica: ReplicaId, now_ms: u64) -> bool {
+        self.may_record(replica, now_ms)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::session::history::origin;
 
-    fn mark(replica: u16, at_ms: u64) -> Replays {
+    fn replay_at(replica: u16, at_ms: u64) -> Replays {
         let origin = origin(replica, 1);
         Replays::mark(Dot { origin, seq: at_ms }, Stamp { hlc: at_ms << 16, origin })
     }
 
     #[test]
-    fn a_node_marks_once_a_minute_and_a_full_list_waits() {
-        let mut replays = mark(1, 1_000);
-        assert!(!replays.is_due(ReplicaId(1), 60_999) && replays.is_due(ReplicaId(1), 61_000));
-        assert!(replays.is_due(ReplicaId(2), 1_000));
-        (2..=9).for_each(|replica| replays.merge(mark(replica, 1_000 + u64::from(replica))));
+    fn records_one_replay_per_node_and_minute_unless_the_list_is_full() {
+        let mut replays = replay_at(1, 1_000);
+        assert!(!replays.may_record(ReplicaId(1), 60_999) && replays.may_record(ReplicaId(1), 61_000));
+        assert!(replays.may_record(ReplicaId(2), 1_000));
+        (2..=9).for_each(|replica| replays.merge(replay_at(replica, 1_000 + u64::from(replica))));
         let replicas = replays.marks().iter().map(|mark| mark.dot.origin.replica.0);
         assert_eq!(replicas.collect::<Vec<_>>(), (2..=9).collect::<Vec<_>>(), "the newest stay");
-        assert!(!replays.is_due(ReplicaId(1), 2_000), "its own mark was pushed out, and there is no room");
-        assert!(replays.is_due(ReplicaId(1), 61_003));
+        assert!(
+            !replays.may_record(ReplicaId(1), 2_000),
+            "its own mark was pushed out, and there is no room"
+        );
+        assert!(replays.may_record(ReplicaId(1), 61_003));
     }
 }

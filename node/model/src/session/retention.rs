@@ -6,7 +6,7 @@
 //! it expires. By then, every replica has the tombstone, unless it was unreachable for that whole time.
 
 use super::limits::DAY_MS;
-use super::{Generation, Root, Session, SessionLimits};
+use super::{Generation, Session, SessionLimits, SessionState};
 
 /// The absolute timeout that marks a session as open-ended, and the idle timeout that marks a key as having no TTL.
 pub const OPEN_ENDED_MS: u64 = 100 * 365 * DAY_MS;
@@ -26,7 +26,7 @@ pub fn is_open_ended(created_ms: u64, absolute_deadline_ms: u64) -> bool {
 impl SessionLimits {
     /// Returns whether these limits allow open-ended sessions. They do not if the maximum absolute timeout is
     /// below `RETENTION_MS`, or the maximum idle timeout is above it.
-    pub fn allow_open_end(&self) -> bool {
+    pub fn allows_open_ended_sessions(&self) -> bool {
         (self.idle_timeout_ms_max..=self.absolute_timeout_ms_max).contains(&RETENTION_MS)
     }
 }
@@ -47,8 +47,10 @@ impl Session {
             return deadline_ms.max(created_ms.saturating_add(RETENTION_MS));
         }
         match &self.root {
-            Root::Revoked(revocation) => revocation.stamp.wall_ms().saturating_add(RETENTION_MS),
-            Root::Live(body) => body.last_seen_ms.saturating_add(RETENTION_MS).max(self.expires_at_ms()),
+            SessionState::Revoked(revocation) => revocation.stamp.wall_ms().saturating_add(RETENTION_MS),
+            SessionState::Live(body) => {
+                body.last_seen_ms.saturating_add(RETENTION_MS).max(self.expires_at_ms())
+            }
         }
     }
 }
@@ -59,13 +61,13 @@ mod tests {
 
     use super::*;
     use crate::session::Liveness;
-    use crate::session::history::{CREATED_MS, World, history};
+    use crate::session::history::{CREATED_MS, ReplicaSimulation, any_history};
     use crate::session::limits::TIMEOUT_MS_CEILING;
 
     proptest! {
         #[test]
-        fn no_record_goes_while_its_session_may_be_live(history in history()) {
-            for mut session in World::run(&history).all() {
+        fn record_is_retained_while_its_session_may_be_live(history in any_history()) {
+            for mut session in ReplicaSimulation::run(&history).states_and_fragments() {
                 session.birth.absolute_deadline_ms = CREATED_MS + OPEN_ENDED_MS;
                 let then = session.liveness(session.retained_until_ms());
                 prop_assert!(matches!(then, Liveness::Expired | Liveness::Revoked));

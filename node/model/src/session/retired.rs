@@ -15,7 +15,7 @@ impl Origin {
 
 /// The incarnation up to which one node's origins are retired, and the number of their writes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Floor {
+pub struct RetirementFloor {
     /// The highest retired incarnation. All lower ones are retired too.
     pub incarnation: u32,
     /// The total number of log entries that the retired incarnations wrote in the partition.
@@ -24,9 +24,9 @@ pub struct Floor {
 
 /// The retired origins of one partition, stored as one floor per node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Retired(BTreeMap<ReplicaId, Floor>);
+pub struct RetiredOrigins(BTreeMap<ReplicaId, RetirementFloor>);
 
-impl Retired {
+impl RetiredOrigins {
     /// Returns whether no origin is retired.
     #[must_use]
     pub fn is_empty(&self) -> bool {
@@ -41,22 +41,22 @@ impl Retired {
 
     /// Returns a node's retirement floor, which is zero if none of its incarnations is retired.
     #[must_use]
-    pub fn floor(&self, replica: ReplicaId) -> Floor {
+    pub fn floor(&self, replica: ReplicaId) -> RetirementFloor {
         self.0.get(&replica).copied().unwrap_or_default()
     }
 
     /// Returns the total number of log entries from retired origins. Version vectors store this number under
     /// [`Origin::RETIRED`].
     #[must_use]
-    pub fn entries(&self) -> u64 {
+    pub fn total_entries(&self) -> u64 {
         self.0.values().fold(0, |sum, floor| sum.saturating_add(floor.entries))
     }
 
     /// Merges another copy into this one, keeping the higher floor of each node.
     pub fn merge(&mut self, other: &Self) {
         for (replica, floor) in &other.0 {
-            let held = self.0.entry(*replica).or_default();
-            *held = (*held).max(*floor);
+            let existing = self.0.entry(*replica).or_default();
+            *existing = (*existing).max(*floor);
         }
     }
 
@@ -70,14 +70,16 @@ impl Retired {
     /// If `should_retire` selects an incarnation, it must also select all lower incarnations of the same
     /// node.
     #[must_use]
-    pub fn extended(&self, vector: &VersionVector, is_over: impl Fn(Origin) -> bool) -> Self {
+    pub fn with_retired(&self, vector: &VersionVector, should_retire: impl Fn(Origin) -> bool) -> Self {
         let mut extended = self.clone();
         // The vector is sorted by origin, so each node's floor ends at its highest selected incarnation.
         for (origin, seq) in &vector.dots {
-            if *origin != Origin::RETIRED && !self.contains(*origin) && is_over(*origin) {
+            if *origin != Origin::RETIRED && !self.contains(*origin) && should_retire(*origin) {
                 let floor = extended.0.entry(origin.replica).or_default();
-                *floor =
-                    Floor { incarnation: origin.incarnation, entries: floor.entries.saturating_add(*seq) };
+                *floor = RetirementFloor {
+                    incarnation: origin.incarnation,
+                    entries: floor.entries.saturating_add(*seq),
+                };
             }
         }
         extended
@@ -86,19 +88,19 @@ impl Retired {
     /// Returns whether a replica with these floors and the version vector `vector` has exactly the entries
     /// that `proposed` retires.
     #[must_use]
-    pub fn agrees(&self, vector: &VersionVector, proposed: &Self) -> bool {
-        let own = self.extended(vector, |origin| proposed.contains(origin));
+    pub fn agrees_with_proposal(&self, vector: &VersionVector, proposed: &Self) -> bool {
+        let local = self.with_retired(vector, |origin| proposed.contains(origin));
         // A local floor above the proposed one means that the proposal is outdated, which is not a
         // disagreement.
         proposed.0.iter().all(|(replica, floor)| {
-            self.floor(*replica).incarnation > floor.incarnation || own.floor(*replica) == *floor
+            self.floor(*replica).incarnation > floor.incarnation || local.floor(*replica) == *floor
         })
     }
 
     /// Converts the floors to a version vector, so that they can use the same encodings.
     #[must_use]
     pub fn to_vector(&self) -> VersionVector {
-        let dot = |(replica, floor): (&ReplicaId, &Floor)| {
+        let dot = |(replica, floor): (&ReplicaId, &RetirementFloor)| {
             (Origin { replica: *replica, incarnation: floor.incarnation }, floor.entries)
         };
         VersionVector { dots: self.0.iter().map(dot).collect() }
@@ -109,7 +111,7 @@ impl Retired {
     pub fn from_vector(vector: &VersionVector) -> Self {
         let dots = vector.dots.iter().filter(|(origin, _)| origin.replica != Origin::RETIRED.replica);
         let floor = |(origin, entries): (&Origin, &u64)| {
-            (origin.replica, Floor { incarnation: origin.incarnation, entries: *entries })
+            (origin.replica, RetirementFloor { incarnation: origin.incarnation, entries: *entries })
         };
         Self(dots.map(floor).collect())
     }
@@ -126,17 +128,20 @@ mod tests {
 
     #[test]
     fn only_a_replica_with_exactly_the_retired_entries_agrees() {
-        let none = Retired::default();
-        let held = vector(&[(1, 5, 3), (1, 9, 4), (1, 20, 1), (2, 7, 8)]);
-        let proposed = none.extended(&held, |origin| origin.replica.0 == 1 && origin.incarnation < 20);
+        let none = RetiredOrigins::default();
+        let local = vector(&[(1, 5, 3), (1, 9, 4), (1, 20, 1), (2, 7, 8)]);
+        let proposed = none.with_retired(&local, |origin| origin.replica.0 == 1 && origin.incarnation < 20);
         assert_eq!(proposed.to_vector(), vector(&[(1, 9, 7)]));
-        assert!(none.agrees(&vector(&[(1, 5, 3), (1, 9, 4)]), &proposed));
-        assert!(!none.agrees(&vector(&[(1, 5, 3), (1, 9, 3)]), &proposed), "one entry less");
-        assert!(!none.agrees(&vector(&[(1, 5, 3), (1, 7, 1), (1, 9, 4)]), &proposed), "one start more");
+        assert!(none.agrees_with_proposal(&vector(&[(1, 5, 3), (1, 9, 4)]), &proposed));
+        assert!(!none.agrees_with_proposal(&vector(&[(1, 5, 3), (1, 9, 3)]), &proposed), "one entry less");
+        assert!(
+            !none.agrees_with_proposal(&vector(&[(1, 5, 3), (1, 7, 1), (1, 9, 4)]), &proposed),
+            "one start more"
+        );
 
-        let later = proposed.extended(&vector(&[(0, 0, 7), (1, 20, 1)]), |_| true);
-        assert_eq!((later.to_vector(), later.entries()), (vector(&[(1, 20, 8)]), 8));
-        assert!(none.agrees(&held, &later), "a missed round");
-        assert!(later.agrees(&vector(&[]), &proposed), "an outdated round");
+        let later = proposed.with_retired(&vector(&[(0, 0, 7), (1, 20, 1)]), |_| true);
+        assert_eq!((later.to_vector(), later.total_entries()), (vector(&[(1, 20, 8)]), 8));
+        assert!(none.agrees_with_proposal(&local, &later), "a missed round");
+        assert!(later.agrees_with_proposal(&vector(&[]), &proposed), "an outdated round");
     }
 }

@@ -16,7 +16,7 @@ pub const SEPARATOR: char = '~';
 
 /// Returns whether `id` consists only of visible ASCII characters other than the separator, which is the
 /// highest visible character.
-pub fn has_id_characters(id: &[u8]) -> bool {
+pub fn has_only_id_characters(id: &[u8]) -> bool {
     // Unlike `all`, a fold does not exit early, so the compiler can vectorize it.
     id.iter().fold(true, |valid, byte| valid & (b'!'..SEPARATOR as u8).contains(byte))
 }
@@ -36,8 +36,8 @@ impl PartialEq for SecretHash {
 
 /// The domain separation prefix for hashing a secret. The input of a key hash starts with a namespace or a
 /// length, so it never has this prefix.
-const OF_SECRET: [u8; 2] = [0xff, 1];
-const OF_RETRY: [u8; 2] = [0xff, 2];
+const SECRET_HASH_DOMAIN: [u8; 2] = [0xff, 1];
+const IDEMPOTENT_SECRET_DOMAIN: [u8; 2] = [0xff, 2];
 
 impl SecretHash {
     /// The placeholder for a session's first ID, which has no secret.
@@ -45,13 +45,13 @@ impl SecretHash {
 
     /// Hashes a rotation secret, bound to the session's namespace and first ID.
     #[must_use]
-    pub fn of(
+    pub fn derive(
         cluster_secret: &[u8; 32],
         namespace: &str,
         first_id: &str,
         secret: &[u8; SECRET_BYTES],
     ) -> Self {
-        Self(keyed(cluster_secret, OF_SECRET, namespace, first_id, secret))
+        Self(domain_keyed_hash(cluster_secret, SECRET_HASH_DOMAIN, namespace, first_id, secret))
     }
 }
 
@@ -60,20 +60,26 @@ impl SecretHash {
 /// A retry of the same request gets the same secret, so the node does not need to store it. The secret cannot
 /// be computed without `cluster_secret`.
 #[must_use]
-pub fn secret_of_retry(
+pub fn derive_idempotent_secret(
     cluster_secret: &[u8; 32],
     namespace: &str,
-    shown_id: &str,
+    presented_id: &str,
     idempotency_key: &[u8],
 ) -> [u8; SECRET_BYTES] {
-    keyed(cluster_secret, OF_RETRY, namespace, shown_id, idempotency_key)
+    domain_keyed_hash(cluster_secret, IDEMPOTENT_SECRET_DOMAIN, namespace, presented_id, idempotency_key)
 }
 
-fn keyed(cluster_secret: &[u8; 32], use_: [u8; 2], namespace: &str, id: &str, rest: &[u8]) -> [u8; 16] {
+fn domain_keyed_hash(
+    cluster_secret: &[u8; 32],
+    domain: [u8; 2],
+    namespace: &str,
+    id: &str,
+    payload: &[u8],
+) -> [u8; 16] {
     let mut hasher = blake3::Hasher::new_keyed(cluster_secret);
     // Namespaces and IDs never contain a zero byte, so the delimiters are unambiguous.
-    hasher.update(&use_).update(namespace.as_bytes()).update(&[0]).update(id.as_bytes()).update(&[0]);
-    hasher.update(rest);
+    hasher.update(&domain).update(namespace.as_bytes()).update(&[0]).update(id.as_bytes()).update(&[0]);
+    hasher.update(payload);
     let mut hash = [0; 16];
     hash.copy_from_slice(&hasher.finalize().as_bytes()[..16]);
     hash
@@ -85,24 +91,48 @@ impl fmt::Debug for SecretHash {
     }
 }
 
+#[deprecated(note = "renamed to `derive_idempotent_secret`")]
+#[doc(hidden)]
+pub fn secret_of_retry(
+    cluster_secret: &[u8; 32],
+    namespace: &str,
+    presented_id: &str,
+    idempotency_key: &[u8],
+) -> [u8; SECRET_BYTES] {
+    derive_idempotent_secret(cluster_secret, namespace, presented_id, idempotency_key)
+}
+
+impl SecretHash {
+    #[deprecated(note = "renamed to `derive`")]
+    #[doc(hidden)]
+    pub fn of(
+        cluster_secret: &[u8; 32],
+        namespace: &str,
+        first_id: &str,
+        secret: &[u8; SECRET_BYTES],
+    ) -> Self {
+        Self::derive(cluster_secret, namespace, first_id, secret)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn every_part_counts_and_uses_are_apart() {
+    fn hash_depends_on_every_input_and_on_the_domain() {
         let of = |cluster: u8, namespace: &str, id: &str, secret: u8| {
-            SecretHash::of(&[cluster; 32], namespace, id, &[secret; 16])
+            SecretHash::derive(&[cluster; 32], namespace, id, &[secret; 16])
         };
         let one = of(1, "web", "id", 1);
         let others = [of(2, "web", "id", 1), of(1, "shop", "id", 1), of(1, "web", "other", 1)];
         assert!(others.iter().all(|other| *other != one) && of(1, "web", "id", 2) != one);
         assert_eq!(of(1, "web", "id", 1), one);
-        assert_ne!(secret_of_retry(&[1; 32], "web", "id", &[1; 16]), one.0);
+        assert_ne!(derive_idempotent_secret(&[1; 32], "web", "id", &[1; 16]), one.0);
     }
 
     #[test]
-    fn nothing_secret_is_shown_for_debugging() {
+    fn debug_output_hides_the_hash() {
         assert_eq!(format!("{:?}", SecretHash([7; 16])), "SecretHash(..)");
     }
 }

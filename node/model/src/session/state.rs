@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 
 use bytes::Bytes;
 
-use super::birth::Birth;
+use super::birth::CreationMetadata;
 use super::body::Body;
 use super::codec::{DecodeError, DecodeLimits};
 use super::generation::Generation;
@@ -18,17 +18,17 @@ use super::stamp::Stamp;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Session {
     /// The metadata that was fixed when the session was created.
-    pub birth: Birth,
+    pub birth: CreationMetadata,
     /// Whether this is a full state rather than a fragment. Always true for a session that was revoked or has
     /// lapsed.
     pub complete: bool,
     /// The session's content, or its tombstone if it was revoked.
-    pub root: Root,
+    pub root: SessionState,
 }
 
 /// Either the content of a session, or its permanent tombstone.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Root {
+pub enum SessionState {
     /// The session has not been revoked, although it may have expired.
     Live(Body),
     /// The session was revoked, and its content is gone.
@@ -51,15 +51,15 @@ pub enum Liveness {
 impl Session {
     /// Creates a complete, empty session whose last touch is its creation time.
     #[must_use]
-    pub fn new(birth: Birth) -> Self {
+    pub fn new(birth: CreationMetadata) -> Self {
         let body = Body { last_seen_ms: birth.created.wall_ms(), ..Body::default() };
-        Self { birth, complete: true, root: Root::Live(body) }
+        Self { birth, complete: true, root: SessionState::Live(body) }
     }
 
     /// Returns a fragment of this session that contains the changes in `body`.
     #[must_use]
     pub fn fragment(&self, body: Body) -> Self {
-        Self { birth: self.birth.clone(), complete: false, root: Root::Live(body) }
+        Self { birth: self.birth.clone(), complete: false, root: SessionState::Live(body) }
     }
 
     /// Returns this session's tombstone, which is also the fragment to replicate.
@@ -69,9 +69,9 @@ impl Session {
         // A Redis key can be recreated, so its tombstone needs a higher generation to win over concurrent
         // recreations.
         if birth.generation != Generation::NONE {
-            birth.generation = birth.generation.deleted(revocation.stamp.hlc);
+            birth.generation = birth.generation.after_delete(revocation.stamp.hlc);
         }
-        Self { birth, complete: true, root: Root::Revoked(revocation) }
+        Self { birth, complete: true, root: SessionState::Revoked(revocation) }
     }
 
     /// Returns this session's state after a lapse, which drops the content of a session that has been idle
@@ -87,7 +87,7 @@ impl Session {
         let idle_timeout_ms = self.idle_timeout_ms();
         let longer_ms = idle_timeout_ms.saturating_sub(birth.idle_timeout_ms);
         birth.idle_timeout_ms = birth.idle_timeout_ms.min(idle_timeout_ms);
-        let root = Root::Live(Body::lapsed(last_seen_ms.saturating_add(longer_ms), stamp));
+        let root = SessionState::Live(Body::lapsed(last_seen_ms.saturating_add(longer_ms), stamp));
         Self { birth, complete: true, root }
     }
 
@@ -111,8 +111,8 @@ impl Session {
     #[must_use]
     pub fn body(&self) -> Option<&Body> {
         match &self.root {
-            Root::Live(body) => Some(body),
-            Root::Revoked(_) => None,
+            SessionState::Live(body) => Some(body),
+            SessionState::Revoked(_) => None,
         }
     }
 
@@ -148,30 +148,30 @@ impl Session {
         self.complete |= other.complete;
         // A revocation wins regardless of timestamps, so a delayed write cannot resurrect the session.
         match (&mut self.root, other.root) {
-            (Root::Live(mine), Root::Live(theirs)) => mine.merge(theirs),
-            (Root::Revoked(mine), Root::Revoked(theirs)) => mine.merge(theirs),
-            (Root::Live(_), revoked @ Root::Revoked(_)) => self.root = revoked,
-            (Root::Revoked(mine), Root::Live(theirs))
+            (SessionState::Live(local), SessionState::Live(remote)) => local.merge(remote),
+            (SessionState::Revoked(local), SessionState::Revoked(remote)) => local.merge(remote),
+            (SessionState::Live(_), revoked @ SessionState::Revoked(_)) => self.root = revoked,
+            (SessionState::Revoked(local), SessionState::Live(remote))
                 if crate::injected_bug!(LaterUseBeatsRevocation)
-                    && theirs.last_seen_ms > mine.stamp.wall_ms() =>
+                    && remote.last_seen_ms > local.stamp.wall_ms() =>
             {
-                self.root = Root::Live(theirs);
+                self.root = SessionState::Live(remote);
             }
-            (Root::Revoked(_), Root::Live(_)) => {}
+            (SessionState::Revoked(_), SessionState::Live(_)) => {}
         }
     }
 
     /// Returns whether the session may be served at `now_ms`, in milliseconds since the Unix epoch.
     #[must_use]
     pub fn liveness(&self, now_ms: u64) -> Liveness {
-        Judged {
-            revoked: matches!(self.root, Root::Revoked(_)),
+        LivenessInputs {
+            revoked: matches!(self.root, SessionState::Revoked(_)),
             lapsed: self.body().is_some_and(|body| body.lapsed.is_some()),
             complete: self.complete,
             absolute_deadline_ms: self.birth.absolute_deadline_ms,
             expires_at_ms: self.expires_at_ms(),
         }
-        .at(now_ms)
+        .liveness_at(now_ms)
     }
 
     /// Returns the idle timeout that is in effect, in milliseconds.
@@ -187,10 +187,10 @@ impl Session {
     #[must_use]
     pub fn expires_at_ms(&self) -> u64 {
         match &self.root {
-            Root::Live(body) => {
+            SessionState::Live(body) => {
                 expires_at_ms(self.birth.absolute_deadline_ms, self.idle_timeout_ms(), body.last_seen_ms)
             }
-            Root::Revoked(_) => self.birth.absolute_deadline_ms,
+            SessionState::Revoked(_) => self.birth.absolute_deadline_ms,
         }
     }
 }
@@ -200,7 +200,7 @@ pub(crate) fn expires_at_ms(absolute_deadline_ms: u64, idle_timeout_ms: u64, las
 }
 
 /// The fields that determine a session's liveness, shared by `Session` and `SessionView`.
-pub(crate) struct Judged {
+pub(crate) struct LivenessInputs {
     pub(crate) revoked: bool,
     pub(crate) lapsed: bool,
     pub(crate) complete: bool,
@@ -208,8 +208,8 @@ pub(crate) struct Judged {
     pub(crate) expires_at_ms: u64,
 }
 
-impl Judged {
-    pub(crate) fn at(&self, now_ms: u64) -> Liveness {
+impl LivenessInputs {
+    pub(crate) fn liveness_at(&self, now_ms: u64) -> Liveness {
         if self.revoked {
             Liveness::Revoked
         } else if self.lapsed || now_ms >= self.absolute_deadline_ms {
@@ -224,3 +224,7 @@ impl Judged {
         }
     }
 }
+
+#[deprecated(note = "renamed to `SessionState`")]
+#[doc(hidden)]
+pub type Root = SessionState;

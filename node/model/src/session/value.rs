@@ -39,14 +39,16 @@ impl fmt::Debug for Value {
 /// A [`Value`] that borrows its bytes from the encoded record.
 #[derive(Clone, Copy)]
 pub struct ValueView<'a> {
+    /// How the bytes are to be interpreted.
     pub kind: ValueKind,
+    /// The encoded value.
     pub bytes: &'a [u8],
     pub(super) record: &'a Bytes,
 }
 
 impl ValueView<'_> {
     /// Converts the view to a `Value` that shares the record's buffer, without copying.
-    pub(crate) fn shared(self) -> Value {
+    pub(crate) fn to_shared_value(self) -> Value {
         Value { kind: self.kind, bytes: self.record.slice_ref(self.bytes) }
     }
 }
@@ -54,6 +56,7 @@ impl ValueView<'_> {
 /// An attribute to write, which borrows its name and value from the request.
 #[derive(Clone, Copy)]
 pub struct AttributeRef<'a> {
+    /// The attribute's name.
     pub name: &'a str,
     pub(crate) kind: ValueKind,
     pub(crate) bytes: &'a [u8],
@@ -63,7 +66,7 @@ pub struct AttributeRef<'a> {
 pub type AttributeRefs<'a> = SmallVec<[AttributeRef<'a>; 2]>;
 
 impl<'a> AttributeRef<'a> {
-    pub(crate) fn of((name, value): &'a (Name, Value)) -> Self {
+    pub(crate) fn from_pair((name, value): &'a (Name, Value)) -> Self {
         Self { name, kind: value.kind, bytes: &value.bytes }
     }
 }

@@ -6,12 +6,12 @@ use std::sync::LazyLock;
 
 use bytes::Bytes;
 
-use super::codec::{self, DecodeError, DecodeLimits, Decoder, Head, Names, Reader, Section};
+use super::codec::{self, DecodeError, DecodeLimits, Decoder, NameReader, Reader, RecordHeader, Section};
 use super::presence::Members;
-use super::state::{Judged, expires_at_ms};
+use super::state::{LivenessInputs, expires_at_ms};
 use super::{
-    AuthBlock, AuthView, Body, Generation, IdVerdict, Liveness, Register, Replays, Revocation, Root,
-    Rotation, SecretHash, Session, Stamp, Value, ValueView, counter,
+    AuthBlock, AuthView, Body, Generation, IdVerdict, Liveness, Register, Replays, Revocation, Rotation,
+    SecretHash, Session, SessionState, Stamp, Value, ValueView, counter,
 };
 
 /// A zero-copy view of an encoded session.
@@ -20,26 +20,26 @@ use super::{
 /// decoded on demand.
 #[derive(Clone)]
 pub struct SessionView<'a> {
-    pub(super) head: Head<'a>,
+    pub(super) header: RecordHeader<'a>,
     /// The decoder for the remaining content. It starts at the login section, or where that section would be.
-    pub(super) rest: Decoder<'a>,
+    pub(super) decoder: Decoder<'a>,
     /// The bit mask of the `Section`s that the record contains.
     pub(super) sections: u8,
     pub(super) last_seen_ms: u64,
     /// The byte range of the last touch time within the record.
-    pub(super) last_seen: Range<usize>,
-    extras: Option<Box<Extras>>,
+    pub(super) last_seen_range: Range<usize>,
+    optional_metadata: Option<Box<OptionalMetadata>>,
 }
 
-static NO_EXTRAS: LazyLock<Extras> = LazyLock::new(Extras::default);
+static EMPTY_OPTIONAL_METADATA: LazyLock<OptionalMetadata> = LazyLock::new(OptionalMetadata::default);
 
 /// Session metadata that many records do not have. It is boxed, so that a view without it is cheap to create
 /// and move.
 #[derive(Clone, Default)]
-struct Extras {
+struct OptionalMetadata {
     idle_timeout_ms: Register<u64>,
     lapsed: Option<Stamp>,
-    ids: Register<Rotation>,
+    rotations: Register<Rotation>,
     replays: Replays,
     revocation: Option<Revocation>,
 }
@@ -58,8 +58,10 @@ pub struct Content<'a> {
 }
 
 /// One attribute, counter or set of a session, with its name and resolved value.
-pub enum Entry<'a> {
+pub enum ContentEntry<'a> {
+    /// An attribute's name and value.
     Attribute(&'a str, ValueView<'a>),
+    /// A counter's name and total.
     Counter(&'a str, i64),
     /// A set's name, and its current members in sorted order.
     Set(&'a str, Vec<Bytes>),
@@ -79,18 +81,18 @@ impl fmt::Debug for Content<'_> {
 
 impl fmt::Debug for SessionView<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("SessionView").field("head", &self.head).finish_non_exhaustive()
+        f.debug_struct("SessionView").field("head", &self.header).finish_non_exhaustive()
     }
 }
 
-impl Extras {
-    fn read(rest: &mut Decoder<'_>, sections: u8, is_revoked: bool) -> Result<Box<Self>, DecodeError> {
+impl OptionalMetadata {
+    fn read(decoder: &mut Decoder<'_>, sections: u8, is_revoked: bool) -> Result<Box<Self>, DecodeError> {
         Ok(Box::new(Self {
-            revocation: is_revoked.then(|| rest.revocation()).transpose()?,
-            lapsed: rest.lapse(sections)?,
-            ids: rest.ids(sections)?,
-            replays: rest.replays(sections)?,
-            idle_timeout_ms: rest.idle_timeout_ms(sections)?,
+            revocation: is_revoked.then(|| decoder.read_revocation()).transpose()?,
+            lapsed: decoder.read_lapse(sections)?,
+            rotations: decoder.read_rotations(sections)?,
+            replays: decoder.read_replays(sections)?,
+            idle_timeout_ms: decoder.peek_idle_timeout_ms(sections)?,
         }))
     }
 }
@@ -103,62 +105,69 @@ impl<'a> SessionView<'a> {
     pub fn open(record: &'a Bytes, limits: &DecodeLimits) -> Result<Self, DecodeError> {
         limits.check_len(record)?;
         let mut reader = Reader::new(record, limits.items_max);
-        let (head, origins) = codec::read_head(&mut reader)?;
-        let mut rest = Decoder { reader, origins, created_ms: head.created.wall_ms() };
-        let sections = if head.revoked { 0 } else { Section::read(&mut rest.reader)? };
-        let last_seen_at = rest.reader.position();
-        let last_seen_ms = rest.last_seen_ms(sections)?;
-        let last_seen = last_seen_at..rest.reader.position();
+        let (header, origins) = codec::read_header(&mut reader)?;
+        let mut decoder = Decoder { reader, origins, created_ms: header.created.wall_ms() };
+        let sections = if header.revoked { 0 } else { Section::read_mask(&mut decoder.reader)? };
+        let last_seen_at = decoder.reader.position();
+        let last_seen_ms = decoder.read_last_seen_ms(sections)?;
+        let last_seen_range = last_seen_at..decoder.reader.position();
         // A changed idle timeout has no section bit, because it is stored as an attribute. Only a lookahead
         // can detect it.
-        let has_extras = head.revoked
-            || [Section::Lapse, Section::Ids, Section::Replays].into_iter().any(|it| it.is_in(sections))
-            || rest.ahead_at_idle_timeout(sections, |_| Ok(()))?.is_some();
-        let extras = if has_extras { Some(Extras::read(&mut rest, sections, head.revoked)?) } else { None };
-        Ok(Self { head, rest, sections, last_seen_ms, last_seen, extras })
+        let has_extras = header.revoked
+            || [Section::Lapse, Section::Rotations, Section::Replays]
+                .into_iter()
+                .any(|it| it.is_in(sections))
+            || decoder.peek_idle_timeout_with(sections, |_| Ok(()))?.is_some();
+        let optional_metadata = if has_extras {
+            Some(OptionalMetadata::read(&mut decoder, sections, header.revoked)?)
+        } else {
+            None
+        };
+        Ok(Self { header, decoder, sections, last_seen_ms, last_seen_range, optional_metadata })
     }
 
-    fn extras(&self) -> &Extras {
-        self.extras.as_deref().unwrap_or_else(|| &NO_EXTRAS)
+    fn optional_metadata(&self) -> &OptionalMetadata {
+        self.optional_metadata.as_deref().unwrap_or_else(|| &EMPTY_OPTIONAL_METADATA)
     }
 
+    /// Returns the encoded record that this view reads.
     pub fn record(&self) -> &'a Bytes {
-        self.rest.reader.record()
+        self.decoder.reader.record()
     }
 
     /// Returns the namespace that the session belongs to.
     #[must_use]
     pub fn namespace(&self) -> &'a str {
-        self.head.namespace
+        self.header.namespace
     }
 
     /// Returns the timestamp and origin of the session's creation.
     #[must_use]
     pub fn created(&self) -> Stamp {
-        self.head.created
+        self.header.created
     }
 
     /// Returns the generation of a Redis key, which increases when the key is deleted or recreated.
     #[must_use]
     pub fn generation(&self) -> Generation {
-        self.head.generation
+        self.header.generation
     }
 
     /// Returns the two tag bits in which the Redis front end stores the key's logout rule.
     pub fn tag(&self) -> u8 {
-        self.head.tag
+        self.header.tag
     }
 
     /// Returns when the session expires even if it is in use, in milliseconds since the Unix epoch.
     #[must_use]
     pub fn absolute_deadline_ms(&self) -> u64 {
-        self.head.absolute_deadline_ms
+        self.header.absolute_deadline_ms
     }
 
     /// Returns the idle timeout that is in effect, in milliseconds.
     #[must_use]
     pub fn idle_timeout_ms(&self) -> u64 {
-        self.extras().idle_timeout_ms.value().copied().unwrap_or(self.head.idle_timeout_ms)
+        self.optional_metadata().idle_timeout_ms.value().copied().unwrap_or(self.header.idle_timeout_ms)
     }
 
     /// Returns the time of the last known touch in milliseconds since the Unix epoch, or 0 if it is unknown
@@ -171,77 +180,82 @@ impl<'a> SessionView<'a> {
     /// Checks a presented session ID against the session's rotations, like [`Register::check_id`]. A revoked
     /// session has no rotations left.
     #[must_use]
-    pub fn judge_id(&self, shown: &SecretHash, now_ms: u64) -> IdVerdict {
-        self.extras().ids.judge(shown, now_ms)
+    pub fn check_id(&self, presented: &SecretHash, now_ms: u64) -> IdVerdict {
+        self.optional_metadata().rotations.check_id(presented, now_ms)
     }
 
     /// Returns the register that stores the rotations of the session ID.
     #[must_use]
-    pub fn ids(&self) -> &Register<Rotation> {
-        &self.extras().ids
+    pub fn rotations(&self) -> &Register<Rotation> {
+        &self.optional_metadata().rotations
     }
 
     /// Returns the latest attempts to use a session ID that a rotation had invalidated.
     #[must_use]
     pub fn replays(&self) -> &Replays {
-        &self.extras().replays
+        &self.optional_metadata().replays
     }
 
     /// Returns whether the record is a full state, rather than only fragments of the session.
     #[must_use]
     pub fn is_complete(&self) -> bool {
-        self.head.complete
+        self.header.complete
     }
 
     /// Returns the revocation, if the session was revoked.
     #[must_use]
     pub fn revocation(&self) -> Option<&Revocation> {
-        self.extras().revocation.as_ref()
+        self.optional_metadata().revocation.as_ref()
     }
 
     /// Returns the timestamp of the write that dropped the idle session's content, if the session has lapsed.
     #[must_use]
     pub fn lapsed(&self) -> Option<Stamp> {
-        self.extras().lapsed
+        self.optional_metadata().lapsed
     }
 
     /// Returns the session without its content, which is enough to evaluate its deadlines.
     #[must_use]
-    pub fn head(&self) -> Session {
-        let birth = self.head.birth();
-        let (last_seen_ms, lapsed, idle_timeout_ms) =
-            (self.last_seen_ms, self.extras().lapsed, self.extras().idle_timeout_ms.clone());
+    pub fn without_content(&self) -> Session {
+        let birth = self.header.to_creation_metadata();
+        let last_seen_ms = self.last_seen_ms;
+        let lapsed = self.optional_metadata().lapsed;
+        let idle_timeout_ms = self.optional_metadata().idle_timeout_ms.clone();
         let body = Body { last_seen_ms, idle_timeout_ms, lapsed, ..Body::default() };
-        let root = self.extras().revocation.clone().map_or(Root::Live(body), Root::Revoked);
-        Session { birth, complete: self.head.complete, root }
+        let root = self
+            .optional_metadata()
+            .revocation
+            .clone()
+            .map_or(SessionState::Live(body), SessionState::Revoked);
+        Session { birth, complete: self.header.complete, root }
     }
 
     /// Returns whether the session was revoked or has lapsed, like [`super::Session::has_ended`].
     #[must_use]
     pub fn has_ended(&self) -> bool {
-        self.head.revoked || self.extras().lapsed.is_some()
+        self.header.revoked || self.optional_metadata().lapsed.is_some()
     }
 
     /// Returns when the session expires unless it is touched again, like [`super::Session::expires_at_ms`].
     #[must_use]
     pub fn expires_at_ms(&self) -> u64 {
-        if self.head.revoked {
-            return self.head.absolute_deadline_ms;
+        if self.header.revoked {
+            return self.header.absolute_deadline_ms;
         }
-        expires_at_ms(self.head.absolute_deadline_ms, self.idle_timeout_ms(), self.last_seen_ms)
+        expires_at_ms(self.header.absolute_deadline_ms, self.idle_timeout_ms(), self.last_seen_ms)
     }
 
     /// Returns whether the session may be served at `now_ms`, like [`super::Session::liveness`].
     #[must_use]
     pub fn liveness(&self, now_ms: u64) -> Liveness {
-        Judged {
-            revoked: self.head.revoked,
-            lapsed: self.extras().lapsed.is_some(),
-            complete: self.head.complete,
-            absolute_deadline_ms: self.head.absolute_deadline_ms,
+        LivenessInputs {
+            revoked: self.header.revoked,
+            lapsed: self.optional_metadata().lapsed.is_some(),
+            complete: self.header.complete,
+            absolute_deadline_ms: self.header.absolute_deadline_ms,
             expires_at_ms: self.expires_at_ms(),
         }
-        .at(now_ms)
+        .liveness_at(now_ms)
     }
 
     /// Decodes only the winning login. Returns `None` if the session has no login or was revoked.
@@ -259,7 +273,7 @@ impl<'a> SessionView<'a> {
             return Ok(None);
         }
         self.sections &= !(Section::Auth as u8);
-        self.auth()
+        self.read_winning_login()
     }
 
     /// Decodes the session's content and resolves all conflicts. Values share the record's buffer, and a
@@ -269,20 +283,20 @@ impl<'a> SessionView<'a> {
     /// Returns a [`DecodeError`] if the record is malformed. The view checks only the rules that it relies
     /// on, whereas [`super::Session::decode`] checks the whole format.
     pub fn content(self) -> Result<Content<'a>, DecodeError> {
-        self.content_of(&[])
+        self.selected_content(&[])
     }
 
     /// Like [`Self::content`], but returns only the login and the named attributes. If `attributes` is empty,
     /// returns all content.
-    pub fn content_of(mut self, attributes: &[String]) -> Result<Content<'a>, DecodeError> {
+    pub fn selected_content(mut self, attributes: &[String]) -> Result<Content<'a>, DecodeError> {
         let mut content = Content { auth: self.take_login()?.map(AuthBlock::from), ..Content::default() };
         if Section::Attributes.is_in(self.sections) {
             content.attributes.reserve(8);
         }
-        self.entries(attributes, |entry| match entry {
-            Entry::Attribute(name, value) => content.attributes.push((name, value.shared())),
-            Entry::Counter(name, sum) => content.counters.push((name, sum)),
-            Entry::Set(name, members) => content.sets.push((name, members)),
+        self.for_each_entry(attributes, |entry| match entry {
+            ContentEntry::Attribute(name, value) => content.attributes.push((name, value.to_shared_value())),
+            ContentEntry::Counter(name, sum) => content.counters.push((name, sum)),
+            ContentEntry::Set(name, members) => content.sets.push((name, members)),
         })?;
         Ok(content)
     }
@@ -294,37 +308,37 @@ impl<'a> SessionView<'a> {
     ///
     /// # Errors
     /// Returns a `DecodeError` if the record is malformed, like [`Self::content`].
-    pub fn entries(
+    pub fn for_each_entry(
         &mut self,
         attributes: &[impl AsRef<str>],
-        mut found: impl FnMut(Entry<'a>),
+        mut visit: impl FnMut(ContentEntry<'a>),
     ) -> Result<(), DecodeError> {
         // The login is encoded before the entries, so the decoder must first advance past it.
         self.take_login()?;
         if !attributes.is_empty() {
-            return self.named_attributes(attributes, found);
+            return self.for_each_wanted_attribute(attributes, visit);
         }
         if Section::Attributes.is_in(self.sections) {
-            self.each_name(|view, name| {
+            self.for_each_name(|view, name| {
                 // The attribute with the empty name stores the idle timeout, and is not part of the content.
-                let value = view.attribute()?.filter(|_| !name.is_empty());
-                value.into_iter().for_each(|value| found(Entry::Attribute(name, value)));
+                let value = view.read_winning_value()?.filter(|_| !name.is_empty());
+                value.into_iter().for_each(|value| visit(ContentEntry::Attribute(name, value)));
                 Ok(())
             })?;
         }
         if Section::Counters.is_in(self.sections) {
-            self.each_name(|view, name| {
-                found(Entry::Counter(name, view.counter()?));
+            self.for_each_name(|view, name| {
+                visit(ContentEntry::Counter(name, view.read_counter_value()?));
                 Ok(())
             })?;
         }
         if Section::Sets.is_in(self.sections) {
-            self.each_name(|view, name| {
-                found(Entry::Set(name, view.members()?));
+            self.for_each_name(|view, name| {
+                visit(ContentEntry::Set(name, view.read_present_members()?));
                 Ok(())
             })?;
         }
-        self.rest.finish()
+        self.decoder.finish()
     }
 
     /// Returns whether the record has a set with one of the `wanted` names, even an empty one. No values are
@@ -332,57 +346,58 @@ impl<'a> SessionView<'a> {
     ///
     /// # Errors
     /// Returns a `DecodeError` if the record is malformed, like [`Self::content`].
-    pub(crate) fn has_set(mut self, wanted: &[&str]) -> Result<bool, DecodeError> {
+    pub(crate) fn has_any_set(mut self, wanted: &[&str]) -> Result<bool, DecodeError> {
         if !Section::Sets.is_in(self.sections) {
             return Ok(false);
         }
         if Section::Auth.is_in(self.sections) {
-            self.rest.skip_auth()?;
+            self.decoder.skip_auth()?;
         }
         if Section::Attributes.is_in(self.sections) {
-            self.each_name(|view, _| view.rest.skip_attribute())?;
+            self.for_each_name(|view, _| view.decoder.skip_attribute())?;
         }
         if Section::Counters.is_in(self.sections) {
-            self.each_name(|view, _| view.rest.shares(|_| {}))?;
+            self.for_each_name(|view, _| view.decoder.for_each_share(|_| {}))?;
         }
-        let mut names = Names::default();
-        while let Some(name) = names.next(&mut self.rest.reader)? {
+        let mut names = NameReader::default();
+        while let Some(name) = names.next(&mut self.decoder.reader)? {
             if wanted.contains(&name) {
                 return Ok(true);
             }
-            self.rest.skip_members()?;
+            self.decoder.skip_members()?;
         }
         Ok(false)
     }
 
-    fn each_name(
+    fn for_each_name(
         &mut self,
         mut read: impl FnMut(&mut Self, &'a str) -> Result<(), DecodeError>,
     ) -> Result<(), DecodeError> {
-        let mut names = Names::default();
-        while let Some(name) = names.next(&mut self.rest.reader)? {
+        let mut names = NameReader::default();
+        while let Some(name) = names.next(&mut self.decoder.reader)? {
             read(self, name)?;
         }
         Ok(())
     }
 
     /// Calls `visit` for each wanted attribute that has a value, and stops reading once all have been found.
-    fn named_attributes(
+    fn for_each_wanted_attribute(
         &mut self,
         wanted: &[impl AsRef<str>],
-        mut found: impl FnMut(Entry<'a>),
+        mut visit: impl FnMut(ContentEntry<'a>),
     ) -> Result<(), DecodeError> {
-        let (mut has_more, mut missing) = (Section::Attributes.is_in(self.sections), wanted.len());
+        let mut has_more = Section::Attributes.is_in(self.sections);
+        let mut missing = wanted.len();
         while has_more && missing > 0 {
             let name;
-            (name, has_more) = self.rest.reader.raw_name()?;
-            if name.is_empty() || !wanted.iter().any(|wanted| codec::is_name(name, wanted.as_ref())) {
-                self.rest.skip_attribute()?;
+            (name, has_more) = self.decoder.reader.read_raw_name()?;
+            if name.is_empty() || !wanted.iter().any(|wanted| codec::name_equals(name, wanted.as_ref())) {
+                self.decoder.skip_attribute()?;
                 continue;
             }
             missing -= 1;
-            if let (Ok(name), Some(value)) = (str::from_utf8(name), self.attribute()?) {
-                found(Entry::Attribute(name, value));
+            if let (Ok(name), Some(value)) = (str::from_utf8(name), self.read_winning_value()?) {
+                visit(ContentEntry::Attribute(name, value));
             }
         }
         Ok(())
@@ -390,11 +405,12 @@ impl<'a> SessionView<'a> {
 
     /// Reads the login register and returns the winning login, by the same rule as
     /// [`Register::lowest_privilege`].
-    fn auth(&mut self) -> Result<Option<AuthView<'a>>, DecodeError> {
-        let (mut lowest, mut login) = (None, None);
+    fn read_winning_login(&mut self) -> Result<Option<AuthView<'a>>, DecodeError> {
+        let mut lowest = None;
+        let mut login = None;
         loop {
-            let (stamp, has_more) = self.rest.write_stamp()?;
-            let auth = self.rest.auth_view()?;
+            let (stamp, has_more) = self.decoder.read_stamp_before_value()?;
+            let auth = self.decoder.read_auth_view()?;
             let privilege = (auth.as_ref().map(|auth| auth.level), stamp);
             if lowest.is_none_or(|lowest| privilege < lowest) {
                 (lowest, login) = (Some(privilege), auth);
@@ -407,11 +423,11 @@ impl<'a> SessionView<'a> {
 
     /// Reads an attribute's register and returns the winning value. This must follow the same rule as
     /// `Register::winner`.
-    fn attribute(&mut self) -> Result<Option<ValueView<'a>>, DecodeError> {
+    fn read_winning_value(&mut self) -> Result<Option<ValueView<'a>>, DecodeError> {
         let mut best: Option<(Stamp, ValueView<'a>)> = None;
         loop {
-            let (stamp, has_more) = self.rest.write_stamp()?;
-            if let Some(value) = self.rest.value_view()?
+            let (stamp, has_more) = self.decoder.read_stamp_before_value()?;
+            if let Some(value) = self.decoder.read_value_view()?
                 && best.as_ref().is_none_or(|(highest, _)| stamp > *highest)
             {
                 best = Some((stamp, value));
@@ -422,17 +438,17 @@ impl<'a> SessionView<'a> {
         }
     }
 
-    fn counter(&mut self) -> Result<i64, DecodeError> {
+    fn read_counter_value(&mut self) -> Result<i64, DecodeError> {
         let mut sum = 0;
-        self.rest.shares(|share| sum += share.sum())?;
-        Ok(counter::clamp(sum))
+        self.decoder.for_each_share(|share| sum += share.net_amount())?;
+        Ok(counter::clamp_to_i64(sum))
     }
 
-    fn members(&mut self) -> Result<Vec<Bytes>, DecodeError> {
+    fn read_present_members(&mut self) -> Result<Vec<Bytes>, DecodeError> {
         let mut present = Vec::new();
-        self.rest.each_member(|decoder, member| {
+        self.decoder.for_each_member(|decoder, member| {
             let mut is_present = false;
-            decoder.additions(|_, in_force| is_present |= in_force)?;
+            decoder.for_each_addition(|_, is_active| is_present |= is_active)?;
             present.extend(is_present.then_some(member));
             Ok(())
         })?;
@@ -456,5 +472,25 @@ impl<'a> From<&'a super::Body> for Content<'a> {
             counters: body.counters.iter().map(|(name, counter)| (name.as_ref(), counter.value())).collect(),
             sets: body.sets.iter().map(|(name, members)| (name.as_ref(), present(members))).collect(),
         }
+    }
+}
+
+impl<'a> SessionView<'a> {
+    #[deprecated(note = "renamed to `check_id`")]
+    #[doc(hidden)]
+    pub fn judge_id(&self, presented: &SecretHash, now_ms: u64) -> IdVerdict {
+        self.check_id(presented, now_ms)
+    }
+
+    #[deprecated(note = "renamed to `rotations`")]
+    #[doc(hidden)]
+    pub fn ids(&self) -> &Register<Rotation> {
+        self.rotations()
+    }
+
+    #[deprecated(note = "renamed to `without_content`")]
+    #[doc(hidden)]
+    pub fn head(&self) -> Session {
+        self.without_content()
     }
 }

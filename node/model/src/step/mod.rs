@@ -4,26 +4,29 @@
 use std::collections::BTreeMap;
 
 use crate::session::{
-    AuthBlock, Birth, Body, Counter, Dot, Generation, IdVerdict, Liveness, Members, Name, Presence, Register,
-    Replays, Revocation, Root, SecretHash, Session, SessionLimits, Stamp, Unread,
+    AuthBlock, Body, Counter, CreationMetadata, Dot, Generation, IdVerdict, Liveness, Members, Name,
+    Presence, Register, Replays, Revocation, SecretHash, Session, SessionLimits, SessionState, SkippedCounts,
+    Stamp,
 };
 
 use crate::command::{Changes, Command, Create, Expectation, Reply, Rotate, SetChange, Update};
-use crate::validate::limits::{check_auth, check_changes, check_create, check_grace, check_state};
-pub use key::DELETED;
-use merge::merge;
-pub use overwrite::{Overwrite, overwrite, overwritten};
+use crate::validate::limits::{
+    check_auth, check_changes, check_create_timeouts, check_entry_counts, check_grace_period,
+};
+use import::import_session;
+pub use overwrite::{OverwriteOutcome, overwritten_attributes, try_overwrite};
+pub use redis_key::REDIS_DELETE_REASON;
 
 /// A touch is written only if it extends the idle deadline by more than the idle timeout divided by this
 /// number (5%).
-const TOUCH_SHARE: u64 = 20;
+const TOUCH_THRESHOLD_DIVISOR: u64 = 20;
 
 /// The tolerance within which two idle timeouts, or the deadlines that they produce, count as equal, in
 /// milliseconds. Clients recompute the timeout for each request, so it varies slightly.
-const IDLE_TIMEOUT_SLACK_MS: u64 = 1_000;
+const IDLE_TIMEOUT_TOLERANCE_MS: u64 = 1_000;
 
 /// The maximum error in the idle deadline when an update sets `exact_deadline`, in milliseconds.
-const EXACT_MS: u64 = 500;
+const EXACT_DEADLINE_TOLERANCE_MS: u64 = 500;
 
 /// The inputs that a step needs besides the session and the command: the write's ID and time, and the limits.
 #[derive(Debug, Clone, Copy)]
@@ -40,12 +43,12 @@ pub struct StepContext<'a> {
     pub limits: &'a SessionLimits,
     /// Counts of the entries that were not decoded, if the state is an excerpt. They still count toward the
     /// limits.
-    pub unread: Unread,
+    pub unread: SkippedCounts,
 }
 
 /// The result of applying a command to a session.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Step {
+pub struct StepOutput {
     /// The session after the command.
     pub state: Session,
     /// The change to replicate, or `None` if nothing changed.
@@ -109,21 +112,27 @@ pub enum StepError {
 ///
 /// # Errors
 /// Returns [`StepError`] if the command is rejected, in which case nothing changes.
-pub fn step(state: Option<Session>, command: &Command, ctx: &StepContext<'_>) -> Result<Step, StepError> {
+pub fn step(
+    state: Option<Session>,
+    command: &Command,
+    ctx: &StepContext<'_>,
+) -> Result<StepOutput, StepError> {
     match command {
-        Command::Create(create) => insert(state.as_ref(), create, ctx),
-        Command::Update(update) => change(known(live(state, ctx)?, ctx)?, update, ctx),
-        Command::Touch => touch(known(live(state, ctx)?, ctx)?, ctx),
-        Command::Rotate(rotate) => self::rotate(live(state, ctx)?, rotate, ctx),
-        Command::MarkReplay => mark_replay(live(state, ctx)?, ctx),
+        Command::Create(create) => create_session(state.as_ref(), create, ctx),
+        Command::Update(update) => {
+            update_session(require_accepted_id(require_live(state, ctx)?, ctx)?, update, ctx)
+        }
+        Command::Touch => touch(require_accepted_id(require_live(state, ctx)?, ctx)?, ctx),
+        Command::Rotate(rotate) => self::rotate(require_live(state, ctx)?, rotate, ctx),
+        Command::MarkReplay => mark_replay(require_live(state, ctx)?, ctx),
         Command::Revoke { reason } => revoke(state, reason, ctx),
         Command::Lapse { last_seen_ms } => lapse(state, *last_seen_ms, ctx),
-        Command::Merge(brought) => merge(state, brought, ctx),
-        Command::Key(write) => key::write(state, write, ctx),
+        Command::Merge(brought) => import_session(state, brought, ctx),
+        Command::Key(write) => redis_key::apply_key_write(state, write, ctx),
     }
 }
 
-fn live(state: Option<Session>, ctx: &StepContext<'_>) -> Result<Session, StepError> {
+fn require_live(state: Option<Session>, ctx: &StepContext<'_>) -> Result<Session, StepError> {
     let state = state.ok_or(StepError::NotFound)?;
     match state.liveness(ctx.now_ms) {
         Liveness::Live => Ok(state),
@@ -135,58 +144,63 @@ fn live(state: Option<Session>, ctx: &StepContext<'_>) -> Result<Session, StepEr
 }
 
 /// Returns the session if the presented ID is its current ID or is in its grace period.
-fn known(state: Session, ctx: &StepContext<'_>) -> Result<Session, StepError> {
-    match judge_id(&state, ctx) {
+fn require_accepted_id(state: Session, ctx: &StepContext<'_>) -> Result<Session, StepError> {
+    match check_presented_id(&state, ctx) {
         IdVerdict::Current | IdVerdict::Alias => Ok(state),
         IdVerdict::Replaced => Err(StepError::Rotated),
         IdVerdict::Unknown => Err(StepError::NotFound),
     }
 }
 
-fn judge_id(state: &Session, ctx: &StepContext<'_>) -> IdVerdict {
-    state.body().map_or(IdVerdict::Unknown, |body| body.ids.judge(&ctx.shown, ctx.now_ms))
+fn check_presented_id(state: &Session, ctx: &StepContext<'_>) -> IdVerdict {
+    state.body().map_or(IdVerdict::Unknown, |body| body.ids.check_id(&ctx.shown, ctx.now_ms))
 }
 
-fn rotate(mut state: Session, rotate: &Rotate, ctx: &StepContext<'_>) -> Result<Step, StepError> {
-    let (reply, held_ms) = (Reply::Rotated { secret: rotate.secret }, state.idle_timeout_ms());
-    let Root::Live(body) = &mut state.root else { return Err(StepError::Revoked) };
+fn rotate(mut state: Session, rotate: &Rotate, ctx: &StepContext<'_>) -> Result<StepOutput, StepError> {
+    let reply = Reply::Rotated { secret: rotate.secret };
+    let current_timeout_ms = state.idle_timeout_ms();
+    let SessionState::Live(body) = &mut state.root else { return Err(StepError::Revoked) };
     // This is a retry of a rotation that already succeeded on some replica, because no other client can know
     // this secret.
     if body.ids.current_secret() == rotate.secret && !body.ids.is_empty() {
-        return Ok(Step { state, fragment: None, reply });
+        return Ok(StepOutput { state, fragment: None, reply });
     }
-    match body.ids.judge(&ctx.shown, ctx.now_ms) {
+    match body.ids.check_id(&ctx.shown, ctx.now_ms) {
         IdVerdict::Current => {}
         IdVerdict::Alias => return Err(StepError::AlreadyRotated),
         IdVerdict::Replaced => return Err(StepError::Rotated),
         IdVerdict::Unknown => return Err(StepError::NotFound),
     }
-    check_grace(rotate.grace_ms)?;
-    let mut fragment = changed(body, &rotate.update.changes, ctx)?;
-    use_it(&mut fragment, body, held_ms, &rotate.update, ctx);
+    check_grace_period(rotate.grace_ms)?;
+    let mut fragment = build_fragment(body, &rotate.update.changes, ctx)?;
+    add_touch_to_fragment(&mut fragment, body, current_timeout_ms, &rotate.update, ctx);
     fragment.ids = body.ids.rotate(ctx.dot, ctx.stamp, rotate.secret, rotate.grace_ms, ctx.now_ms);
     body.merge(fragment.clone());
-    check_state(body, &ctx.unread, ctx.limits)?;
+    check_entry_counts(body, &ctx.unread, ctx.limits)?;
     let fragment = Some(state.fragment(fragment));
-    Ok(Step { state, fragment, reply })
+    Ok(StepOutput { state, fragment, reply })
 }
 
-fn mark_replay(mut state: Session, ctx: &StepContext<'_>) -> Result<Step, StepError> {
+fn mark_replay(mut state: Session, ctx: &StepContext<'_>) -> Result<StepOutput, StepError> {
     let reply = Reply::ReplayMarked;
-    let is_replaced = judge_id(&state, ctx) == IdVerdict::Replaced;
-    let Root::Live(body) = &mut state.root else { return Err(StepError::Revoked) };
+    let is_replaced = check_presented_id(&state, ctx) == IdVerdict::Replaced;
+    let SessionState::Live(body) = &mut state.root else { return Err(StepError::Revoked) };
     // Replay marks are rate-limited per replica, so that repeated use of an old ID does not cause a write
     // each time.
-    if !is_replaced || !body.replays.is_due(ctx.dot.origin.replica, ctx.now_ms) {
-        return Ok(Step { state, fragment: None, reply });
+    if !is_replaced || !body.replays.may_record(ctx.dot.origin.replica, ctx.now_ms) {
+        return Ok(StepOutput { state, fragment: None, reply });
     }
     let replays = Replays::mark(ctx.dot, ctx.stamp);
     body.replays.merge(replays.clone());
     let fragment = Some(state.fragment(Body { replays, ..Body::default() }));
-    Ok(Step { state, fragment, reply })
+    Ok(StepOutput { state, fragment, reply })
 }
 
-fn insert(state: Option<&Session>, create: &Create, ctx: &StepContext<'_>) -> Result<Step, StepError> {
+fn create_session(
+    state: Option<&Session>,
+    create: &Create,
+    ctx: &StepContext<'_>,
+) -> Result<StepOutput, StepError> {
     match state.map(|state| state.liveness(ctx.now_ms)) {
         None => {}
         Some(Liveness::Revoked) if crate::injected_bug!(CreateOverRevoked) => {}
@@ -195,8 +209,8 @@ fn insert(state: Option<&Session>, create: &Create, ctx: &StepContext<'_>) -> Re
         // An ID that belonged to an ended session is never reused.
         Some(Liveness::Expired | Liveness::Revoked) => return Err(StepError::Revoked),
     }
-    check_create(create, ctx.limits)?;
-    let mut session = Session::new(Birth {
+    check_create_timeouts(create, ctx.limits)?;
+    let mut session = Session::new(CreationMetadata {
         namespace: create.namespace.clone(),
         created: ctx.stamp,
         absolute_deadline_ms: ctx.now_ms.saturating_add(create.absolute_timeout_ms),
@@ -204,44 +218,48 @@ fn insert(state: Option<&Session>, create: &Create, ctx: &StepContext<'_>) -> Re
         generation: Generation::NONE,
         tag: 0,
     });
-    if let Root::Live(body) = &mut session.root {
-        let fragment = changed(body, &create.changes, ctx)?;
+    if let SessionState::Live(body) = &mut session.root {
+        let fragment = build_fragment(body, &create.changes, ctx)?;
         body.merge(fragment);
-        check_state(body, &ctx.unread, ctx.limits)?;
+        check_entry_counts(body, &ctx.unread, ctx.limits)?;
     }
-    Ok(Step { fragment: Some(session.clone()), state: session, reply: Reply::Created })
+    Ok(StepOutput { fragment: Some(session.clone()), state: session, reply: Reply::Created })
 }
 
-fn change(mut state: Session, update: &Update, ctx: &StepContext<'_>) -> Result<Step, StepError> {
-    let held_ms = state.idle_timeout_ms();
-    let Root::Live(body) = &mut state.root else { return Err(StepError::Revoked) };
-    compare(body, &update.expected)?;
-    let mut fragment = changed(body, &update.changes, ctx)?;
-    use_it(&mut fragment, body, held_ms, update, ctx);
+fn update_session(
+    mut state: Session,
+    update: &Update,
+    ctx: &StepContext<'_>,
+) -> Result<StepOutput, StepError> {
+    let current_timeout_ms = state.idle_timeout_ms();
+    let SessionState::Live(body) = &mut state.root else { return Err(StepError::Revoked) };
+    check_expectations(body, &update.expected)?;
+    let mut fragment = build_fragment(body, &update.changes, ctx)?;
+    add_touch_to_fragment(&mut fragment, body, current_timeout_ms, update, ctx);
     if fragment == Body::default() {
-        return Ok(Step { state, fragment: None, reply: Reply::Updated });
+        return Ok(StepOutput { state, fragment: None, reply: Reply::Updated });
     }
     body.merge(fragment.clone());
-    check_state(body, &ctx.unread, ctx.limits)?;
+    check_entry_counts(body, &ctx.unread, ctx.limits)?;
     let fragment = Some(state.fragment(fragment));
-    Ok(Step { state, fragment, reply: Reply::Updated })
+    Ok(StepOutput { state, fragment, reply: Reply::Updated })
 }
 
-fn compare(body: &Body, expected: &[Expectation]) -> Result<(), StepError> {
-    let holds = |expectation: &Expectation| {
+fn check_expectations(body: &Body, expected: &[Expectation]) -> Result<(), StepError> {
+    let is_met = |expectation: &Expectation| {
         body.attributes.get(&expectation.name).and_then(Register::value) == expectation.value.as_ref()
     };
-    match expected.iter().position(|expectation| !holds(expectation)) {
+    match expected.iter().position(|expectation| !is_met(expectation)) {
         Some(index) => Err(StepError::NotAsExpected { index }),
         None => Ok(()),
     }
 }
 
-fn touch(mut state: Session, ctx: &StepContext<'_>) -> Result<Step, StepError> {
+fn touch(mut state: Session, ctx: &StepContext<'_>) -> Result<StepOutput, StepError> {
     let idle_timeout_ms = state.idle_timeout_ms();
-    let Root::Live(body) = &mut state.root else { return Err(StepError::Revoked) };
+    let SessionState::Live(body) = &mut state.root else { return Err(StepError::Revoked) };
     let mut fragment = None;
-    if moves(body.last_seen_ms, idle_timeout_ms, ctx.now_ms) {
+    if exceeds_touch_threshold(body.last_seen_ms, idle_timeout_ms, ctx.now_ms) {
         body.last_seen_ms = ctx.now_ms;
         if crate::injected_bug!(TouchExtendsAbsolute) {
             state.birth.absolute_deadline_ms += idle_timeout_ms;
@@ -250,96 +268,112 @@ fn touch(mut state: Session, ctx: &StepContext<'_>) -> Result<Step, StepError> {
     }
     let fragment = fragment.map(|body| state.fragment(body));
     let reply = Reply::Touched { expires_at_ms: state.expires_at_ms() };
-    Ok(Step { state, fragment, reply })
+    Ok(StepOutput { state, fragment, reply })
 }
 
 /// Adds the update's touch and new idle timeout to `fragment`, unless they are too small a change to write.
 /// `current_timeout_ms` is the session's idle timeout before the update.
-fn use_it(fragment: &mut Body, body: &Body, held_ms: u64, update: &Update, ctx: &StepContext<'_>) {
-    let Some(wanted_ms) = idle_timeout_after_use_ms(body.last_seen_ms, held_ms, update, ctx) else { return };
+fn add_touch_to_fragment(
+    fragment: &mut Body,
+    body: &Body,
+    current_timeout_ms: u64,
+    update: &Update,
+    ctx: &StepContext<'_>,
+) {
+    let Some(new_timeout_ms) =
+        idle_timeout_after_touch_ms(body.last_seen_ms, current_timeout_ms, update, ctx)
+    else {
+        return;
+    };
     fragment.last_seen_ms = ctx.now_ms;
-    if wanted_ms != held_ms {
-        fragment.idle_timeout_ms = body.idle_timeout_ms.write(ctx.dot, ctx.stamp.hlc, Some(wanted_ms));
+    if new_timeout_ms != current_timeout_ms {
+        fragment.idle_timeout_ms = body.idle_timeout_ms.write(ctx.dot, ctx.stamp.hlc, Some(new_timeout_ms));
     }
 }
 
 /// Returns the idle timeout to write with the update's touch, in milliseconds. Returns `None` if the update
 /// does not touch the session, or if the change is too small to write.
-fn idle_timeout_after_use_ms(
+fn idle_timeout_after_touch_ms(
     last_seen_ms: u64,
-    held_ms: u64,
+    current_timeout_ms: u64,
     update: &Update,
     ctx: &StepContext<'_>,
 ) -> Option<u64> {
     if !update.touch && update.idle_timeout_ms.is_none() {
         return None;
     }
-    let wanted_ms = update.idle_timeout_ms.map_or(held_ms, |ms| ctx.limits.nearest_idle_timeout_ms(ms));
-    let slack_ms = (wanted_ms / TOUCH_SHARE).min(IDLE_TIMEOUT_SLACK_MS);
-    let ends_ms = ctx.now_ms.saturating_add(wanted_ms);
+    let requested_ms =
+        update.idle_timeout_ms.map_or(current_timeout_ms, |ms| ctx.limits.nearest_idle_timeout_ms(ms));
+    let tolerance_ms = (requested_ms / TOUCH_THRESHOLD_DIVISOR).min(IDLE_TIMEOUT_TOLERANCE_MS);
+    let new_deadline_ms = ctx.now_ms.saturating_add(requested_ms);
     // A client that wants a fixed deadline requests a shorter timeout each time, so compare the deadlines as
     // well as the timeouts.
-    let end_moves_ms = ends_ms.abs_diff(last_seen_ms.saturating_add(held_ms));
-    let is_same = wanted_ms.abs_diff(held_ms) <= slack_ms || end_moves_ms <= slack_ms;
-    let is_exact = !update.exact_deadline || end_moves_ms <= EXACT_MS;
-    (!is_same || !is_exact || moves(last_seen_ms, wanted_ms.min(held_ms), ctx.now_ms)).then_some(wanted_ms)
+    let deadline_shift_ms = new_deadline_ms.abs_diff(last_seen_ms.saturating_add(current_timeout_ms));
+    let is_same =
+        requested_ms.abs_diff(current_timeout_ms) <= tolerance_ms || deadline_shift_ms <= tolerance_ms;
+    let is_exact = !update.exact_deadline || deadline_shift_ms <= EXACT_DEADLINE_TOLERANCE_MS;
+    (!is_same
+        || !is_exact
+        || exceeds_touch_threshold(last_seen_ms, requested_ms.min(current_timeout_ms), ctx.now_ms))
+    .then_some(requested_ms)
 }
 
-fn moves(last_seen_ms: u64, idle_timeout_ms: u64, now_ms: u64) -> bool {
-    now_ms.saturating_sub(last_seen_ms) > idle_timeout_ms / TOUCH_SHARE
+fn exceeds_touch_threshold(last_seen_ms: u64, idle_timeout_ms: u64, now_ms: u64) -> bool {
+    now_ms.saturating_sub(last_seen_ms) > idle_timeout_ms / TOUCH_THRESHOLD_DIVISOR
 }
 
 fn revoke(
     state: Option<Session>,
     reason: &std::sync::Arc<str>,
     ctx: &StepContext<'_>,
-) -> Result<Step, StepError> {
+) -> Result<StepOutput, StepError> {
     let state = state.ok_or(StepError::NotFound)?;
-    if let Root::Revoked(held) = &state.root {
-        let reply = revoked(held);
-        return Ok(Step { state, fragment: None, reply });
+    if let SessionState::Revoked(existing) = &state.root {
+        let reply = revocation_reply(existing);
+        return Ok(StepOutput { state, fragment: None, reply });
     }
     // A revocation needs no content, so even a partial record can be revoked as long as it has not expired.
     let liveness = state.liveness(ctx.now_ms);
     if liveness == Liveness::Expired {
         return Err(StepError::Expired);
     }
-    match judge_id(&state, ctx) {
+    match check_presented_id(&state, ctx) {
         IdVerdict::Current | IdVerdict::Alias => {}
         IdVerdict::Replaced => return Err(StepError::Rotated),
         IdVerdict::Unknown if liveness == Liveness::Partial => return Err(StepError::Partial),
         IdVerdict::Unknown => return Err(StepError::NotFound),
     }
     let revocation = Revocation { stamp: ctx.stamp, seq: ctx.dot.seq, reason: reason.clone() };
-    let reply = revoked(&revocation);
+    let reply = revocation_reply(&revocation);
     let ended = state.revoked(revocation);
-    Ok(Step { state: ended.clone(), fragment: Some(ended), reply })
+    Ok(StepOutput { state: ended.clone(), fragment: Some(ended), reply })
 }
 
-fn lapse(state: Option<Session>, last_seen_ms: u64, ctx: &StepContext<'_>) -> Result<Step, StepError> {
+fn lapse(state: Option<Session>, last_seen_ms: u64, ctx: &StepContext<'_>) -> Result<StepOutput, StepError> {
     let state = state.ok_or(StepError::NotFound)?;
     let lapsed = state.lapsed(last_seen_ms, ctx.stamp);
-    let was_used = state.body().is_some_and(|body| body.last_seen_ms > last_seen_ms);
-    let is_over = lapsed.expires_at_ms() <= ctx.now_ms;
+    let was_touched_since = state.body().is_some_and(|body| body.last_seen_ms > last_seen_ms);
+    let has_expired = lapsed.expires_at_ms() <= ctx.now_ms;
     // The lapse was decided before the partition's lock was taken, so check again that it still applies.
-    if state.has_ended() || !state.complete || was_used || !is_over {
-        return Ok(Step { state, fragment: None, reply: Reply::LapseJudged });
+    if state.has_ended() || !state.complete || was_touched_since || !has_expired {
+        return Ok(StepOutput { state, fragment: None, reply: Reply::LapseJudged });
     }
-    Ok(Step { state: lapsed.clone(), fragment: Some(lapsed), reply: Reply::LapseJudged })
+    Ok(StepOutput { state: lapsed.clone(), fragment: Some(lapsed), reply: Reply::LapseJudged })
 }
 
-fn revoked(revocation: &Revocation) -> Reply {
-    let (revoked_at_ms, reason) = (revocation.stamp.wall_ms(), revocation.reason.clone());
+fn revocation_reply(revocation: &Revocation) -> Reply {
+    let revoked_at_ms = revocation.stamp.wall_ms();
+    let reason = revocation.reason.clone();
     Reply::Revoked { revoked_at_ms, reason, dot: revocation.dot() }
 }
 
 /// Builds the fragment that applies `changes` to `body`. All changes share one dot and one timestamp.
-fn changed(body: &Body, changes: &Changes, ctx: &StepContext<'_>) -> Result<Body, StepError> {
+fn build_fragment(body: &Body, changes: &Changes, ctx: &StepContext<'_>) -> Result<Body, StepError> {
     check_changes(changes, ctx.limits)?;
     let mut fragment = Body::default();
     for name in &changes.remove_attributes {
-        let held = body.attributes.get(name).filter(|register| register.value().is_some());
-        if let Some(register) = held {
+        let existing = body.attributes.get(name).filter(|register| register.value().is_some());
+        if let Some(register) = existing {
             fragment.attributes.insert(name.clone(), register.write(ctx.dot, ctx.stamp.hlc, None));
         }
     }
@@ -351,18 +385,22 @@ fn changed(body: &Body, changes: &Changes, ctx: &StepContext<'_>) -> Result<Body
         fragment.attributes.insert(name.clone(), written);
     }
     for (name, amount) in &changes.add_counters {
-        add(body, &mut fragment.counters, name, *amount, ctx)?;
+        increment_counter(body, &mut fragment.counters, name, *amount, ctx)?;
     }
     for change in &changes.change_sets {
-        change_set(body, &mut fragment.sets, change, ctx.dot);
+        apply_set_change(body, &mut fragment.sets, change, ctx.dot);
     }
     if let Some(auth) = &changes.set_auth {
-        fragment.auth = login(body, auth, ctx)?;
+        fragment.auth = write_login(body, auth, ctx)?;
     }
     Ok(fragment)
 }
 
-fn login(body: &Body, auth: &AuthBlock, ctx: &StepContext<'_>) -> Result<Register<AuthBlock>, StepError> {
+fn write_login(
+    body: &Body,
+    auth: &AuthBlock,
+    ctx: &StepContext<'_>,
+) -> Result<Register<AuthBlock>, StepError> {
     check_auth(auth, ctx.limits)?;
     if crate::injected_bug!(LoginKeepsTheOneBefore) {
         return Ok(Register::default().write(ctx.dot, ctx.stamp.hlc, Some(auth.clone())));
@@ -370,7 +408,7 @@ fn login(body: &Body, auth: &AuthBlock, ctx: &StepContext<'_>) -> Result<Registe
     Ok(body.auth.write(ctx.dot, ctx.stamp.hlc, Some(auth.clone())))
 }
 
-fn add(
+fn increment_counter(
     body: &Body,
     counters: &mut BTreeMap<Name, Counter>,
     name: &Name,
@@ -385,24 +423,27 @@ fn add(
     if amount == 0 {
         return Ok(());
     }
-    let added = counter
-        .add(ctx.dot.origin, amount)
-        .map_err(|full| StepError::InvalidArgument { field: "add_counters", detail: full.to_string() })?;
+    let added = counter.add(ctx.dot.origin, amount).map_err(|overflow| StepError::InvalidArgument {
+        field: "add_counters",
+        detail: overflow.to_string(),
+    })?;
     counters.insert(name.clone(), added);
     Ok(())
 }
 
-fn change_set(body: &Body, sets: &mut BTreeMap<Name, Members>, change: &SetChange, dot: Dot) {
-    let held = body.sets.get(&change.name);
+fn apply_set_change(body: &Body, sets: &mut BTreeMap<Name, Members>, change: &SetChange, dot: Dot) {
+    let existing = body.sets.get(&change.name);
     let mut members = Members::new();
     for member in &change.remove {
-        let present = held.and_then(|held| held.get(member)).filter(|presence| presence.is_present());
+        let present =
+            existing.and_then(|existing| existing.get(member)).filter(|presence| presence.is_present());
         if let Some(presence) = present {
             members.insert(member.clone(), presence.remove());
         }
     }
     for member in &change.add {
-        let presence = held.and_then(|held| held.get(member)).cloned().unwrap_or_else(Presence::default);
+        let presence =
+            existing.and_then(|existing| existing.get(member)).cloned().unwrap_or_else(Presence::default);
         members.insert(member.clone(), presence.add(dot));
     }
     if !members.is_empty() {
@@ -410,10 +451,15 @@ fn change_set(body: &Body, sets: &mut BTreeMap<Name, Members>, change: &SetChang
     }
 }
 
-mod key;
-mod merge;
+mod import;
 pub mod overwrite;
+mod redis_key;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
+
+#[deprecated(note = "renamed to `StepOutput`")]
+#[doc(hidden)]
+pub type Step = StepOutput;
+
 #[cfg(test)]
 mod tests;

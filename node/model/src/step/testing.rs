@@ -2,9 +2,9 @@
 
 #![allow(clippy::unwrap_used, reason = "test support")]
 
-use super::{Command, Step, StepContext, step};
+use super::{Command, StepContext, StepOutput, step};
 use crate::session::{
-    DecodeLimits, Dot, Origin, ReplicaId, SecretHash, Session, SessionLimits, Stamp, Unread,
+    DecodeLimits, Dot, Origin, ReplicaId, SecretHash, Session, SessionLimits, SkippedCounts, Stamp,
 };
 
 /// Returns the dot with sequence number `seq` in a replica's first incarnation.
@@ -13,19 +13,20 @@ pub fn dot(replica: u16, seq: u64) -> Dot {
 }
 
 /// Applies `command` as the write `dot` at time `now_ms`, and panics if it is rejected.
-pub fn take(
+pub fn run_step(
     state: Option<Session>,
     command: &Command,
     dot: Dot,
     now_ms: u64,
     limits: &SessionLimits,
-) -> Step {
+) -> StepOutput {
     let stamp = Stamp { hlc: now_ms << 16, origin: dot.origin };
-    let (shown, unread) = (SecretHash::FIRST, Unread::default());
+    let shown = SecretHash::FIRST;
+    let unread = SkippedCounts::default();
     step(state, command, &StepContext { dot, stamp, now_ms, shown, limits, unread }).unwrap()
 }
 
 /// Encodes and decodes a fragment, as writing it to the log and reading it back would.
-pub fn logged(fragment: &Session) -> Session {
+pub fn round_trip_fragment(fragment: &Session) -> Session {
     Session::decode(&fragment.encode(), &DecodeLimits::default()).unwrap()
 }

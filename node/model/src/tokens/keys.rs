@@ -12,7 +12,7 @@ use ring::signature::{Ed25519KeyPair, KeyPair};
 use serde::{Deserialize, Serialize};
 
 /// The PKCS #8 prefix that precedes the 32-byte seed of an Ed25519 private key (RFC 8410).
-const PKCS8_HEAD: [u8; 16] =
+const ED25519_PKCS8_PREFIX: [u8; 16] =
     [0x30, 0x2e, 0x02, 0x01, 0x00, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x04, 0x22, 0x04, 0x20];
 /// The suffix that follows the period number in the key ID of an ES256 key.
 const ES256_SUFFIX: &str = "-es256";
@@ -31,14 +31,14 @@ pub enum TokenAlgorithm {
 
 /// Identifies one of the signing keys that are derived from a secret.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct KeyName {
+pub(super) struct SigningKeyId {
     pub(super) period: u64,
     pub(super) algorithm: TokenAlgorithm,
 }
 
 /// A public key in JSON Web Key (JWK) format.
 #[derive(Serialize)]
-pub(super) struct PublicKey {
+pub(super) struct PublicJwk {
     kty: &'static str,
     crv: &'static str,
     r#use: &'static str,
@@ -53,7 +53,7 @@ impl TokenAlgorithm {
     pub(super) const ALL: [Self; 2] = [Self::EdDsa, Self::Es256];
 
     /// Converts the algorithm to its `jsonwebtoken` equivalent.
-    pub(super) fn of_library(self) -> Algorithm {
+    pub(super) fn to_jwt_algorithm(self) -> Algorithm {
         match self {
             Self::EdDsa => Algorithm::EdDSA,
             Self::Es256 => Algorithm::ES256,
@@ -61,20 +61,20 @@ impl TokenAlgorithm {
     }
 }
 
-impl KeyName {
+impl SigningKeyId {
     /// Parses a `kid` header into the key's ID and the name of the secret that the key is derived from.
     pub(super) fn parse(kid: &str) -> Option<(Self, &str)> {
-        let (name, secret) = kid.split_once('.').unwrap_or((kid, ""));
+        let (name, secret_name) = kid.split_once('.').unwrap_or((kid, ""));
         let (period, algorithm) = match name.strip_suffix(ES256_SUFFIX) {
             Some(period) => (period, TokenAlgorithm::Es256),
             None => (name, TokenAlgorithm::EdDsa),
         };
-        Some((Self { period: period.parse().ok()?, algorithm }, secret))
+        Some((Self { period: period.parse().ok()?, algorithm }, secret_name))
     }
 
     /// Formats the `kid` header for this key. `secret` is the name of the secret that the key is derived
     /// from.
-    pub(super) fn kid(self, secret: &str) -> String {
+    pub(super) fn format_kid(self, secret: &str) -> String {
         let suffix = if self.algorithm == TokenAlgorithm::Es256 { ES256_SUFFIX } else { "" };
         let point = if secret.is_empty() { "" } else { "." };
         format!("{}{suffix}{point}{secret}", self.period)
@@ -82,62 +82,64 @@ impl KeyName {
 
     /// Derives the private key for signing. Returns `None` only if the crypto library rejects the key, which
     /// does not happen in practice.
-    pub(super) fn signing(self, secret: &[u8; 32]) -> Option<EncodingKey> {
+    pub(super) fn signing_key(self, secret: &[u8; 32]) -> Option<EncodingKey> {
         Some(match self.algorithm {
             TokenAlgorithm::EdDsa => {
-                EncodingKey::from_ed_der(&[&PKCS8_HEAD[..], &self.seed(secret)].concat())
+                EncodingKey::from_ed_der(&[&ED25519_PKCS8_PREFIX[..], &self.ed25519_seed(secret)].concat())
             }
             TokenAlgorithm::Es256 => {
-                EncodingKey::from_ec_der(self.p256(secret)?.to_pkcs8_der().ok()?.as_bytes())
+                EncodingKey::from_ec_der(self.p256_secret_key(secret)?.to_pkcs8_der().ok()?.as_bytes())
             }
         })
     }
 
     /// Derives the public key for verifying signatures.
-    pub(super) fn checking(self, secret: &[u8; 32]) -> Option<DecodingKey> {
+    pub(super) fn verifying_key(self, secret: &[u8; 32]) -> Option<DecodingKey> {
         Some(match self.algorithm {
-            TokenAlgorithm::EdDsa => DecodingKey::from_ed_der(self.ed25519(secret)?.public_key().as_ref()),
+            TokenAlgorithm::EdDsa => {
+                DecodingKey::from_ed_der(self.ed25519_key_pair(secret)?.public_key().as_ref())
+            }
             TokenAlgorithm::Es256 => {
-                let (x, y) = self.point(secret)?;
+                let (x, y) = self.p256_public_coordinates(secret)?;
                 DecodingKey::from_ec_components(&x, &y).ok()?
             }
         })
     }
 
     /// Derives the public key as a JWK, with which other services verify signatures.
-    pub(super) fn public(self, (name, secret): &(String, [u8; 32])) -> Option<PublicKey> {
+    pub(super) fn public_jwk(self, (name, secret): &(String, [u8; 32])) -> Option<PublicJwk> {
         let (kty, crv, alg, x, y) = match self.algorithm {
             TokenAlgorithm::EdDsa => {
-                let x = URL_SAFE_NO_PAD.encode(self.ed25519(secret)?.public_key());
+                let x = URL_SAFE_NO_PAD.encode(self.ed25519_key_pair(secret)?.public_key());
                 ("OKP", "Ed25519", "EdDSA", x, None)
             }
             TokenAlgorithm::Es256 => {
-                let (x, y) = self.point(secret)?;
+                let (x, y) = self.p256_public_coordinates(secret)?;
                 ("EC", "P-256", "ES256", x, Some(y))
             }
         };
-        Some(PublicKey { kty, crv, r#use: "sig", alg, kid: self.kid(name), x, y })
+        Some(PublicJwk { kty, crv, r#use: "sig", alg, kid: self.format_kid(name), x, y })
     }
 
-    fn ed25519(self, secret: &[u8; 32]) -> Option<Ed25519KeyPair> {
-        Ed25519KeyPair::from_seed_unchecked(&self.seed(secret)).ok()
+    fn ed25519_key_pair(self, secret: &[u8; 32]) -> Option<Ed25519KeyPair> {
+        Ed25519KeyPair::from_seed_unchecked(&self.ed25519_seed(secret)).ok()
     }
 
-    fn seed(self, secret: &[u8; 32]) -> [u8; 32] {
+    fn ed25519_seed(self, secret: &[u8; 32]) -> [u8; 32] {
         *blake3::keyed_hash(secret, &self.period.to_be_bytes()).as_bytes()
     }
 
-    fn p256(self, secret: &[u8; 32]) -> Option<SecretKey> {
+    fn p256_secret_key(self, secret: &[u8; 32]) -> Option<SecretKey> {
         // About one hash in 2^32 is not a valid P-256 scalar, so retry with a counter until one is.
         (0..=u8::MAX).find_map(|attempt| {
-            let name = [&self.period.to_be_bytes()[..], ES256_SUFFIX.as_bytes(), &[attempt]].concat();
-            SecretKey::from_slice(blake3::keyed_hash(secret, &name).as_bytes()).ok()
+            let hash_input = [&self.period.to_be_bytes()[..], ES256_SUFFIX.as_bytes(), &[attempt]].concat();
+            SecretKey::from_slice(blake3::keyed_hash(secret, &hash_input).as_bytes()).ok()
         })
     }
 
     /// Returns the x and y coordinates of the P-256 public key, encoded in base64url.
-    fn point(self, secret: &[u8; 32]) -> Option<(String, String)> {
-        let point = self.p256(secret)?.public_key().to_sec1_point(false);
+    fn p256_public_coordinates(self, secret: &[u8; 32]) -> Option<(String, String)> {
+        let point = self.p256_secret_key(secret)?.public_key().to_sec1_point(false);
         Some((URL_SAFE_NO_PAD.encode(point.x()?), URL_SAFE_NO_PAD.encode(point.y()?)))
     }
 }

@@ -15,12 +15,12 @@ use jsonwebtoken::{Header, Validation};
 use serde::{Deserialize, Serialize};
 
 pub use self::keys::TokenAlgorithm;
-use self::keys::{KeyName, PublicKey};
+use self::keys::{PublicJwk, SigningKeyId};
 
 /// How long each key is used for signing, in milliseconds (30 days).
-const PERIOD_MS: u64 = 30 * 24 * 3_600_000;
+const KEY_PERIOD_MS: u64 = 30 * 24 * 3_600_000;
 /// The `typ` header of JWT access tokens (RFC 9068).
-const TYPE: &str = "at+jwt";
+const ACCESS_TOKEN_TYPE: &str = "at+jwt";
 /// The maximum length of a token, in bytes. Nodes never issue longer tokens.
 const TOKEN_BYTES_MAX: usize = 16 << 10;
 
@@ -62,7 +62,7 @@ pub struct Claims {
 }
 
 /// Signs and verifies a cluster's access tokens.
-pub struct Tokens {
+pub struct TokenIssuer {
     /// The secrets from which keys are derived, each with its name. The first one is used for signing.
     secrets: Vec<(String, [u8; 32])>,
     /// The algorithm that this node signs with. Verification accepts every supported algorithm.
@@ -73,10 +73,10 @@ pub struct Tokens {
 
 #[derive(Serialize)]
 struct KeySet {
-    keys: Vec<PublicKey>,
+    keys: Vec<PublicJwk>,
 }
 
-impl Tokens {
+impl TokenIssuer {
     /// Creates the token issuer of a cluster. `secrets` lists each secret with its name, starting with the
     /// one to sign with.
     #[must_use]
@@ -90,56 +90,70 @@ impl Tokens {
     /// Fails if there is no usable signing key, or if the claims cannot be serialized as JSON.
     pub fn sign(&self, claims: &Claims) -> Result<String, Error> {
         let (secret_name, secret) = self.secrets.first().ok_or(ErrorKind::InvalidKeyFormat)?;
-        let name = KeyName { period: claims.iat * 1_000 / PERIOD_MS, algorithm: self.algorithm };
+        let key_id = SigningKeyId { period: claims.iat * 1_000 / KEY_PERIOD_MS, algorithm: self.algorithm };
         let header = Header {
-            typ: Some(TYPE.to_owned()),
-            kid: Some(name.kid(secret_name)),
-            ..Header::new(self.algorithm.of_library())
+            typ: Some(ACCESS_TOKEN_TYPE.to_owned()),
+            kid: Some(key_id.format_kid(secret_name)),
+            ..Header::new(self.algorithm.to_jwt_algorithm())
         };
-        let key = name.signing(secret).ok_or(ErrorKind::InvalidKeyFormat)?;
+        let key = key_id.signing_key(secret).ok_or(ErrorKind::InvalidKeyFormat)?;
         jsonwebtoken::encode(&header, claims, &key)
     }
 
     /// Verifies a token and returns its claims. Returns `None` unless this cluster issued the token and it is
     /// valid at `now_ms`.
     #[must_use]
-    pub fn check(&self, token: &str, now_ms: u64) -> Option<Claims> {
+    pub fn verify(&self, token: &str, now_ms: u64) -> Option<Claims> {
         if token.len() > TOKEN_BYTES_MAX {
             return None;
         }
         let header = jsonwebtoken::decode_header(token).ok()?;
         let kid = header.kid?;
-        let (name, secret) =
-            KeyName::parse(&kid).filter(|(name, _)| periods(now_ms).contains(&name.period))?;
-        let key = name.checking(&self.secrets.iter().find(|(known, _)| known == secret)?.1)?;
+        let (key_id, secret_name) = SigningKeyId::parse(&kid)
+            .filter(|(key_id, _)| accepted_periods(now_ms).contains(&key_id.period))?;
+        let key = key_id.verifying_key(&self.secrets.iter().find(|(known, _)| known == secret_name)?.1)?;
         // Accept only the algorithm of the identified key, so that the `alg` header cannot select a different
         // one.
-        let mut rules = Validation::new(name.algorithm.of_library());
-        rules.set_issuer(&[&self.issuer]);
+        let mut validation = Validation::new(key_id.algorithm.to_jwt_algorithm());
+        validation.set_issuer(&[&self.issuer]);
         // The recipient checks the audience. Expiry is checked below against `now_ms`, because the library
         // would read the system clock.
-        (rules.validate_aud, rules.validate_exp) = (false, false);
-        let claims = jsonwebtoken::decode::<Claims>(token, &key, &rules).ok()?.claims;
-        let is_good = header.typ.as_deref() == Some(TYPE) && claims.exp.saturating_mul(1_000) > now_ms;
-        is_good.then_some(claims)
+        (validation.validate_aud, validation.validate_exp) = (false, false);
+        let claims = jsonwebtoken::decode::<Claims>(token, &key, &validation).ok()?.claims;
+        let is_valid =
+            header.typ.as_deref() == Some(ACCESS_TOKEN_TYPE) && claims.exp.saturating_mul(1_000) > now_ms;
+        is_valid.then_some(claims)
     }
 
     /// Returns the public keys that are valid at `now_ms`, as a JSON Web Key Set (JWKS).
     #[must_use]
     pub fn key_set(&self, now_ms: u64) -> String {
-        let names = TokenAlgorithm::ALL
-            .iter()
-            .flat_map(|algorithm| periods(now_ms).map(|period| KeyName { period, algorithm: *algorithm }));
-        let of_secrets = names.flat_map(|name| self.secrets.iter().map(move |secret| (name, secret)));
-        let set = KeySet { keys: of_secrets.filter_map(|(name, secret)| name.public(secret)).collect() };
+        let key_ids = TokenAlgorithm::ALL.iter().flat_map(|algorithm| {
+            accepted_periods(now_ms).map(|period| SigningKeyId { period, algorithm: *algorithm })
+        });
+        let with_secrets = key_ids.flat_map(|key_id| self.secrets.iter().map(move |secret| (key_id, secret)));
+        let set =
+            KeySet { keys: with_secrets.filter_map(|(key_id, secret)| key_id.public_jwk(secret)).collect() };
         serde_json::to_string(&set).unwrap_or_default()
     }
 }
 
 /// Returns the key periods that are accepted at `now_ms`: the previous, the current and the next one.
-fn periods(now_ms: u64) -> std::ops::RangeInclusive<u64> {
-    let now = now_ms / PERIOD_MS;
+fn accepted_periods(now_ms: u64) -> std::ops::RangeInclusive<u64> {
+    let now = now_ms / KEY_PERIOD_MS;
     now.saturating_sub(1)..=now + 1
+}
+
+#[deprecated(note = "renamed to `TokenIssuer`")]
+#[doc(hidden)]
+pub type Tokens = TokenIssuer;
+
+impl TokenIssuer {
+    #[deprecated(note = "renamed to `verify`")]
+    #[doc(hidden)]
+    pub fn check(&self, token: &str, now_ms: u64) -> Option<Claims> {
+        self.verify(token, now_ms)
+    }
 }
 
 #[cfg(test)]
@@ -151,12 +165,13 @@ mod tests {
 
     const NOW_MS: u64 = 1_800_000_000_000;
 
-    fn of(secret: u8, cluster_id: &str) -> Tokens {
-        Tokens::new(vec![(String::new(), [secret; 32])], cluster_id, TokenAlgorithm::EdDsa)
+    fn issuer_with_secret(secret: u8, cluster_id: &str) -> TokenIssuer {
+        TokenIssuer::new(vec![(String::new(), [secret; 32])], cluster_id, TokenAlgorithm::EdDsa)
     }
 
-    fn claims(tokens: &Tokens) -> Claims {
-        let (iat, exp) = (NOW_MS / 1_000, NOW_MS / 1_000 + 300);
+    fn claims(tokens: &TokenIssuer) -> Claims {
+        let iat = NOW_MS / 1_000;
+        let exp = NOW_MS / 1_000 + 300;
         Claims {
             iss: tokens.issuer.clone(),
             sub: "ada".into(),
@@ -168,44 +183,45 @@ mod tests {
     }
 
     #[test]
-    fn a_token_is_good_until_its_end_at_every_node_of_its_cluster() {
+    fn token_is_valid_on_every_node_of_its_cluster_until_it_expires() {
         for algorithm in TokenAlgorithm::ALL {
-            let signing = Tokens::new(vec![(String::new(), [7; 32])], "dev", algorithm);
+            let signing = TokenIssuer::new(vec![(String::new(), [7; 32])], "dev", algorithm);
             let token = signing.sign(&claims(&signing)).unwrap();
             // A node verifies the token even if it signs with a different algorithm.
-            assert_eq!(of(7, "dev").check(&token, NOW_MS), Some(claims(&signing)));
-            assert_eq!(signing.check(&token, NOW_MS + 300_000), None);
-            assert_eq!(of(8, "dev").check(&token, NOW_MS), None);
-            assert_eq!(of(7, "prod").check(&token, NOW_MS), None);
+            assert_eq!(issuer_with_secret(7, "dev").verify(&token, NOW_MS), Some(claims(&signing)));
+            assert_eq!(signing.verify(&token, NOW_MS + 300_000), None);
+            assert_eq!(issuer_with_secret(8, "dev").verify(&token, NOW_MS), None);
+            assert_eq!(issuer_with_secret(7, "prod").verify(&token, NOW_MS), None);
         }
     }
 
     #[test]
-    fn a_secret_is_replaced_and_no_token_is_refused_meanwhile() {
-        let (old, new) = ((String::new(), [7; 32]), ("5a39-63b1".to_owned(), [8; 32]));
+    fn secret_rotation_rejects_no_valid_tokens() {
+        let old = (String::new(), [7; 32]);
+        let new = ("5a39-63b1".to_owned(), [8; 32]);
         let steps = [vec![old.clone()], vec![old.clone(), new.clone()], vec![new.clone(), old], vec![new]];
-        let nodes = steps.map(|secrets| Tokens::new(secrets, "dev", TokenAlgorithm::Es256));
-        let token = |signing: &Tokens| signing.sign(&claims(signing)).unwrap();
+        let nodes = steps.map(|secrets| TokenIssuer::new(secrets, "dev", TokenAlgorithm::Es256));
+        let token = |signing: &TokenIssuer| signing.sign(&claims(signing)).unwrap();
         for (at, signing) in nodes.iter().enumerate() {
             // During a rolling change, nodes are at most one step apart.
             for checking in &nodes[at.saturating_sub(1)..nodes.len().min(at + 2)] {
-                assert!(checking.check(&token(signing), NOW_MS).is_some(), "step {at}");
+                assert!(checking.verify(&token(signing), NOW_MS).is_some(), "step {at}");
                 let kid = jsonwebtoken::decode_header(&token(signing)).unwrap().kid.unwrap();
                 assert!(checking.key_set(NOW_MS).contains(&format!("\"{kid}\"")));
             }
         }
-        assert!(nodes[3].check(&token(&nodes[0]), NOW_MS).is_none(), "the old one is worth nothing");
+        assert!(nodes[3].verify(&token(&nodes[0]), NOW_MS).is_none(), "the old one is worth nothing");
     }
 
     #[test]
-    fn what_was_changed_or_is_signed_otherwise_is_refused() {
-        let tokens = of(7, "dev");
+    fn rejects_tampered_and_forged_tokens() {
+        let tokens = issuer_with_secret(7, "dev");
         let token = tokens.sign(&claims(&tokens)).unwrap();
         let parts: Vec<&str> = token.split('.').collect();
         let other = tokens.sign(&Claims { sub: "eve".into(), ..claims(&tokens) }).unwrap();
         let other = other.split('.').nth(1).unwrap();
         let header = |json: &str| URL_SAFE_NO_PAD.encode(json);
-        let kid = NOW_MS / PERIOD_MS;
+        let kid = NOW_MS / KEY_PERIOD_MS;
         for forged in [
             format!("{}.{other}.{}", parts[0], parts[2]),
             format!("{}.{}.", header(r#"{"alg":"none","typ":"at+jwt"}"#), parts[1]),
@@ -225,36 +241,36 @@ mod tests {
             "a.b.c".to_owned(),
             "x".repeat(TOKEN_BYTES_MAX + 1),
         ] {
-            assert_eq!(tokens.check(&forged, NOW_MS), None, "{forged:.80}");
+            assert_eq!(tokens.verify(&forged, NOW_MS), None, "{forged:.80}");
         }
     }
 
     proptest::proptest! {
         #[test]
-        fn a_damaged_token_is_refused(place: proptest::sample::Index, byte in 0x20..0x7f_u8) {
-            let tokens = of(7, "dev");
+        fn fuzz_rejects_a_corrupt_token(place: proptest::sample::Index, byte in 0x20..0x7f_u8) {
+            let tokens = issuer_with_secret(7, "dev");
             let mut token = tokens.sign(&claims(&tokens)).unwrap().into_bytes();
             let place = place.index(token.len());
             let is_changed = std::mem::replace(&mut token[place], byte) != byte;
             // The last base64 character of each part can have unused bits.
             let is_last = token.get(place + 1).is_none_or(|next| *next == b'.');
-            let read = tokens.check(std::str::from_utf8(&token).unwrap(), NOW_MS);
+            let read = tokens.verify(std::str::from_utf8(&token).unwrap(), NOW_MS);
             proptest::prop_assert!(read.is_none() || !is_changed || is_last);
         }
     }
 
     #[test]
-    fn keys_are_told_a_period_before_and_after_they_sign() {
-        let tokens = of(7, "dev");
+    fn keys_are_published_one_period_before_and_after_use() {
+        let tokens = issuer_with_secret(7, "dev");
         let kids = |now_ms| -> Vec<String> {
             let set: serde_json::Value = serde_json::from_str(&tokens.key_set(now_ms)).unwrap();
             let keys = set["keys"].as_array().unwrap();
             keys.iter().map(|key| key["kid"].as_str().unwrap().to_owned()).collect()
         };
-        let now = NOW_MS / PERIOD_MS;
+        let now = NOW_MS / KEY_PERIOD_MS;
         for period in now - 1..=now + 1 {
-            assert!(kids(period * PERIOD_MS).contains(&now.to_string()));
+            assert!(kids(period * KEY_PERIOD_MS).contains(&now.to_string()));
         }
-        assert!(!kids((now + 2) * PERIOD_MS).contains(&now.to_string()));
+        assert!(!kids((now + 2) * KEY_PERIOD_MS).contains(&now.to_string()));
     }
 }

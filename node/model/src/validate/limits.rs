@@ -2,19 +2,19 @@
 //! uses no clock, randomness or I/O.
 
 use crate::session::rotation::GRACE_MS_MAX;
-use crate::session::{AttributeRef, AuthBlock, Body, Members, SessionLimits, Unread};
+use crate::session::{AttributeRef, AuthBlock, Body, Members, SessionLimits, SkippedCounts};
 
 use crate::command::{Changes, Create};
 use crate::step::StepError;
 
-pub(crate) fn check_create(create: &Create, limits: &SessionLimits) -> Result<(), StepError> {
-    within(
+pub(crate) fn check_create_timeouts(create: &Create, limits: &SessionLimits) -> Result<(), StepError> {
+    check_range(
         "idle_timeout_ms",
         create.idle_timeout_ms,
         limits.idle_timeout_ms_min,
         limits.idle_timeout_ms_max,
     )?;
-    within(
+    check_range(
         "absolute_timeout_ms",
         create.absolute_timeout_ms,
         limits.absolute_timeout_ms_min,
@@ -33,7 +33,7 @@ pub(crate) fn check_changes(changes: &Changes, limits: &SessionLimits) -> Result
         check_value(&value.bytes, limits)?;
     }
     for member in changes.change_sets.iter().flat_map(|change| &change.add) {
-        at_most("member_bytes_max", member.len(), limits.member_bytes_max)?;
+        check_limit("member_bytes_max", member.len(), limits.member_bytes_max)?;
     }
     Ok(())
 }
@@ -47,45 +47,54 @@ fn check_name(name: &str, limits: &SessionLimits) -> Result<(), StepError> {
     if name.is_empty() {
         return Err(StepError::InvalidArgument { field: "name", detail: "must not be empty".into() });
     }
-    at_most("name_bytes_max", name.len(), limits.name_bytes_max)
+    check_limit("name_bytes_max", name.len(), limits.name_bytes_max)
 }
 
 fn check_value(value: &[u8], limits: &SessionLimits) -> Result<(), StepError> {
-    at_most("value_bytes_max", value.len(), limits.value_bytes_max)
+    check_limit("value_bytes_max", value.len(), limits.value_bytes_max)
 }
 
 pub(crate) fn check_auth(auth: &AuthBlock, limits: &SessionLimits) -> Result<(), StepError> {
-    let texts = auth.methods.iter().chain(&auth.roles).map(|text| text.len()).sum::<usize>();
-    at_most("auth_bytes_max", auth.principal.len() + texts + auth.csrf_secret.len(), limits.auth_bytes_max)
+    let method_and_role_bytes = auth.methods.iter().chain(&auth.roles).map(|text| text.len()).sum::<usize>();
+    check_limit(
+        "auth_bytes_max",
+        auth.principal.len() + method_and_role_bytes + auth.csrf_secret.len(),
+        limits.auth_bytes_max,
+    )
 }
 
-pub(crate) fn check_grace(grace_ms: u64) -> Result<(), StepError> {
-    within("grace_ms", grace_ms, 0, GRACE_MS_MAX)
+pub(crate) fn check_grace_period(grace_ms: u64) -> Result<(), StepError> {
+    check_range("grace_ms", grace_ms, 0, GRACE_MS_MAX)
 }
 
 /// Checks the number of attributes, counters, sets and set members after a change. [`check_encoded_size`]
 /// checks the size in bytes.
-pub(crate) fn check_state(body: &Body, unread: &Unread, limits: &SessionLimits) -> Result<(), StepError> {
-    at_most("attributes_max", body.attributes.len() + unread.attributes, limits.attributes_max)?;
-    at_most("counters_max", body.counters.len() + unread.counters, limits.counters_max)?;
-    at_most("sets_max", body.sets.len() + unread.sets, limits.sets_max)?;
+pub(crate) fn check_entry_counts(
+    body: &Body,
+    unread: &SkippedCounts,
+    limits: &SessionLimits,
+) -> Result<(), StepError> {
+    check_limit("attributes_max", body.attributes.len() + unread.attributes, limits.attributes_max)?;
+    check_limit("counters_max", body.counters.len() + unread.counters, limits.counters_max)?;
+    check_limit("sets_max", body.sets.len() + unread.sets, limits.sets_max)?;
     let members =
         body.sets.values().map(Members::len).max().unwrap_or_default() + unread.members_of_partial_set;
-    at_most("set_members_max", members.max(unread.set_members), limits.set_members_max)
+    check_limit("set_members_max", members.max(unread.set_members), limits.set_members_max)
 }
 
-pub fn check_encoded(bytes: usize, limits: &SessionLimits) -> Result<(), StepError> {
-    at_most("session_bytes_max", bytes, limits.session_bytes_max)
+/// Checks that an encoded record of `bytes` bytes is within the session size limit.
+pub fn check_encoded_size(bytes: usize, limits: &SessionLimits) -> Result<(), StepError> {
+    check_limit("session_bytes_max", bytes, limits.session_bytes_max)
 }
 
-fn at_most(field: &'static str, actual: usize, limit: usize) -> Result<(), StepError> {
+fn check_limit(field: &'static str, actual: usize, limit: usize) -> Result<(), StepError> {
     if actual <= limit {
         return Ok(());
     }
     Err(StepError::LimitExceeded { field, limit: limit as u64, actual: actual as u64 })
 }
 
-fn within(field: &'static str, actual: u64, min: u64, max: u64) -> Result<(), StepError> {
+fn check_range(field: &'static str, actual: u64, min: u64, max: u64) -> Result<(), StepError> {
     if (min..=max).contains(&actual) {
         return Ok(());
     }

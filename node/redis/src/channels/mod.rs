@@ -3,7 +3,7 @@
 //! As in Redis, channels do not belong to a database. However, each message belongs to the namespace in which
 //! it was published, and only subscribers with a grant for that namespace receive it.
 
-mod pattern;
+mod glob;
 mod subscriptions;
 #[cfg(test)]
 mod tests;
@@ -17,28 +17,28 @@ use parking_lot::Mutex;
 use sojourn_replication::{Broadcast, Replication};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed, xxh3_128_with_seed};
 
-pub(super) use self::pattern::{STEPS_MAX, matches};
+pub(super) use self::glob::{GLOB_STEPS_MAX, glob_matches};
 use self::subscriptions::Subscriptions;
-pub(super) use self::subscriptions::{Kind, Subscriber};
-use super::error::{Answer, error};
+pub(super) use self::subscriptions::{Subscriber, SubscriptionKind};
+use super::error::{CommandResult, error};
 use super::protocol::Reply;
 
 /// The maximum length of a channel name or pattern, in bytes.
-pub(super) const NAME_BYTES_MAX: usize = 64 << 10;
+pub(super) const CHANNEL_NAME_BYTES_MAX: usize = 64 << 10;
 /// The maximum number of channels and patterns that one client can subscribe to.
 const SUBSCRIPTIONS_MAX: usize = 1_024;
 
 /// The name of the keyspace event for an expired key.
-pub(super) const EXPIRED: &str = "expired";
+pub(super) const EXPIRED_EVENT: &str = "expired";
 
 /// The number of ticks for which this node broadcasts its messages after another node has announced
 /// subscribers.
-const LOOKS_ELSEWHERE: u32 = 100;
+const REMOTE_SUBSCRIBER_TTL_TICKS: u32 = 100;
 /// The number of ticks between two announcements that this node has subscribers.
-const LOOKS_BETWEEN: u32 = 20;
+const ANNOUNCE_INTERVAL_TICKS: u32 = 20;
 /// The number of ticks for which `expired` events are deduplicated, because several nodes may report the same
 /// expiry. If a key expires twice within this window, the second event is dropped.
-const LOOKS_EXPIRED: u32 = 9;
+const EXPIRY_DEDUP_TICKS: u32 = 9;
 
 #[derive(Clone)]
 pub(super) struct Message {
@@ -48,138 +48,142 @@ pub(super) struct Message {
 }
 
 impl Message {
-    pub(super) fn bytes(&self) -> usize {
+    pub(super) fn size_bytes(&self) -> usize {
         self.channel.len() + self.payload.len()
     }
 
     pub(super) fn is_within_limits(&self) -> bool {
-        self.channel.len() <= NAME_BYTES_MAX && self.bytes() <= Broadcast::BYTES_MAX
+        self.channel.len() <= CHANNEL_NAME_BYTES_MAX && self.size_bytes() <= Broadcast::BYTES_MAX
     }
 }
 
 /// Parses the database number from a `__keyevent@N__` or `__keyspace@N__` channel name.
-pub(super) fn database_of(channel: &[u8]) -> Option<usize> {
+pub(super) fn key_event_database(channel: &[u8]) -> Option<usize> {
     let rest = channel.strip_prefix(b"__keyevent@").or_else(|| channel.strip_prefix(b"__keyspace@"))?;
     str::from_utf8(rest.split(|byte| *byte == b'_').next()?).ok()?.parse().ok()
 }
 
 /// The node's pub/sub broker. It delivers messages to local subscribers, and broadcasts them to other nodes.
 #[derive(Default)]
-pub(super) struct Channels {
+pub(super) struct PubSubBroker {
     subscriptions: Mutex<Subscriptions>,
     /// Whether `subscriptions` is non-empty. Every key write checks this flag, so it is readable without the
     /// lock.
-    are_heard: AtomicBool,
+    has_local_subscribers: AtomicBool,
     /// The number of ticks for which another node is still assumed to have subscribers.
-    heard_elsewhere: AtomicU32,
-    looks: AtomicU32,
-    expired: Mutex<RecentExpiries>,
+    remote_subscriber_ticks_left: AtomicU32,
+    tick_count: AtomicU32,
+    recent_expiries: Mutex<RecentExpiries>,
     /// Sends broadcasts to the other nodes. `None` in unit tests, which have no other nodes.
-    others: Option<Arc<Replication>>,
+    replication: Option<Arc<Replication>>,
 }
 
 /// The hashes of recently delivered `expired` events, for deduplication.
 #[derive(Default)]
 struct RecentExpiries {
     /// The tick number and hash of each event, oldest first.
-    in_order: VecDeque<(u32, u128)>,
-    events: BTreeSet<u128>,
+    events_by_age: VecDeque<(u32, u128)>,
+    event_hashes: BTreeSet<u128>,
 }
 
-impl Channels {
-    pub(super) fn new(others: Arc<Replication>) -> Self {
-        Self { others: Some(others), ..Self::default() }
+impl PubSubBroker {
+    pub(super) fn new(replication: Arc<Replication>) -> Self {
+        Self { replication: Some(replication), ..Self::default() }
     }
 
     /// Returns whether no node has a subscriber, in which case events do not need to be generated.
-    pub(super) fn are_silent(&self) -> bool {
-        !self.are_heard.load(Ordering::Relaxed) && self.heard_elsewhere.load(Ordering::Relaxed) == 0
+    pub(super) fn has_no_subscribers(&self) -> bool {
+        !self.has_local_subscribers.load(Ordering::Relaxed)
+            && self.remote_subscriber_ticks_left.load(Ordering::Relaxed) == 0
     }
 
     /// Advances the broker's timers, and periodically announces to the other nodes that this node has
     /// subscribers. The server calls this ten times per second.
-    pub(super) fn look(&self) {
-        let one_less = |looks: u32| looks.checked_sub(1);
-        let _ = self.heard_elsewhere.fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_less);
-        let looks = self.looks.fetch_add(1, Ordering::Relaxed);
-        if looks.is_multiple_of(LOOKS_BETWEEN) && self.are_heard.load(Ordering::Relaxed) {
-            self.tell_others(Broadcast::Listening);
+    pub(super) fn tick(&self) {
+        let decrement = |ticks: u32| ticks.checked_sub(1);
+        let _ =
+            self.remote_subscriber_ticks_left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, decrement);
+        let ticks = self.tick_count.fetch_add(1, Ordering::Relaxed);
+        if ticks.is_multiple_of(ANNOUNCE_INTERVAL_TICKS) && self.has_local_subscribers.load(Ordering::Relaxed)
+        {
+            self.broadcast_to_peers(Broadcast::Listening);
         }
     }
 
     /// Handles a message or a subscriber announcement from another node. `namespaces` lists the namespace of
     /// each database.
-    pub(super) fn hear(&self, broadcast: Broadcast, namespaces: &[String]) {
+    pub(super) fn handle_broadcast(&self, broadcast: Broadcast, namespaces: &[String]) {
         let Broadcast::Message { mut namespace, channel, message: payload } = broadcast else {
-            return self.heard_elsewhere.store(LOOKS_ELSEWHERE, Ordering::Relaxed);
+            return self.remote_subscriber_ticks_left.store(REMOTE_SUBSCRIBER_TTL_TICKS, Ordering::Relaxed);
         };
         // Nodes of earlier releases send no namespace.
         if namespace.is_empty() {
-            namespace = namespaces.get(database_of(&channel).unwrap_or(0)).cloned().unwrap_or_default();
+            namespace =
+                namespaces.get(key_event_database(&channel).unwrap_or(0)).cloned().unwrap_or_default();
         }
         let message = Message { namespace, channel, payload };
-        if self.is_new(&message) {
+        if self.should_deliver(&message) {
             self.subscriptions.lock().deliver(&message);
         }
     }
 
     /// Publishes a message to the subscribers on all nodes. Returns the number of receivers on this node.
     pub(super) fn publish(&self, message: Message) -> usize {
-        if !self.is_new(&message) {
+        if !self.should_deliver(&message) {
             return 0;
         }
         let received = self.subscriptions.lock().deliver(&message);
-        if self.heard_elsewhere.load(Ordering::Relaxed) > 0 {
+        if self.remote_subscriber_ticks_left.load(Ordering::Relaxed) > 0 {
             let Message { namespace, channel, payload } = message;
-            self.tell_others(Broadcast::Message { namespace, channel, message: payload });
+            self.broadcast_to_peers(Broadcast::Message { namespace, channel, message: payload });
         }
         received
     }
 
-    fn tell_others(&self, broadcast: Broadcast) {
-        if let Some(others) = &self.others {
-            others.broadcast(broadcast);
+    fn broadcast_to_peers(&self, broadcast: Broadcast) {
+        if let Some(replication) = &self.replication {
+            replication.broadcast(broadcast);
         }
     }
 
     /// Returns `false` if the message repeats a recent `expired` event, and records new `expired` events.
     /// Duplicates occur because every node that tracks a key reports its expiry.
-    fn is_new(&self, Message { namespace, channel, payload }: &Message) -> bool {
+    fn should_deliver(&self, Message { namespace, channel, payload }: &Message) -> bool {
         let is_expiry = channel.starts_with(b"__keyevent@") && channel.ends_with(b":expired")
-            || channel.starts_with(b"__keyspace@") && payload == EXPIRED;
+            || channel.starts_with(b"__keyspace@") && payload == EXPIRED_EVENT;
         if !is_expiry {
             return true;
         }
         let event = xxh3_128_with_seed(payload, xxh3_64_with_seed(channel, xxh3_64(namespace.as_bytes())));
-        let look = self.looks.load(Ordering::Relaxed);
-        let mut expired = self.expired.lock();
-        while let Some(&(at, old)) = expired.in_order.front()
-            && look.wrapping_sub(at) > LOOKS_EXPIRED
+        let current_tick = self.tick_count.load(Ordering::Relaxed);
+        let mut expired = self.recent_expiries.lock();
+        while let Some(&(recorded_tick, old_event)) = expired.events_by_age.front()
+            && current_tick.wrapping_sub(recorded_tick) > EXPIRY_DEDUP_TICKS
         {
-            expired.in_order.pop_front();
-            expired.events.remove(&old);
+            expired.events_by_age.pop_front();
+            expired.event_hashes.remove(&old_event);
         }
-        let is_new = expired.events.insert(event);
+        let is_new = expired.event_hashes.insert(event);
         if is_new {
-            expired.in_order.push_back((look, event));
+            expired.events_by_age.push_back((current_tick, event));
         }
         is_new
     }
 
     /// Returns the number of subscriptions on this node that would receive `message`.
-    pub(super) fn receivers(&self, message: &Message) -> usize {
+    pub(super) fn count_receivers(&self, message: &Message) -> usize {
         self.subscriptions.lock().count_receivers(message)
     }
 
     /// Returns the number of clients on this node that subscribe to `channel` and have a grant for
     /// `namespace`.
-    pub(super) fn listeners(&self, namespace: &str, channel: &Bytes) -> usize {
+    pub(super) fn count_subscribers(&self, namespace: &str, channel: &Bytes) -> usize {
         self.subscriptions.lock().count_subscribers(namespace, channel)
     }
 
     /// Returns the number of distinct patterns among this node's subscribers that have a grant for
     /// `namespace`.
-    pub(super) fn patterns(&self, namespace: &str) -> usize {
+    pub(super) fn count_patterns(&self, namespace: &str) -> usize {
         self.subscriptions.lock().count_patterns(namespace)
     }
 
@@ -189,23 +193,25 @@ impl Channels {
         &self,
         subscriber: &mut Option<Subscriber>,
         create: impl FnOnce() -> Subscriber,
-        kind: Kind,
+        kind: SubscriptionKind,
         name: &Bytes,
-    ) -> Answer {
-        if name.len() > NAME_BYTES_MAX || count(subscriber) >= SUBSCRIPTIONS_MAX {
+    ) -> CommandResult {
+        if name.len() > CHANNEL_NAME_BYTES_MAX || subscription_count(subscriber) >= SUBSCRIPTIONS_MAX {
             return error(format!(
                 "ERR a client may subscribe to at most {SUBSCRIPTIONS_MAX} channels, and a channel name may \
-                 have at most {NAME_BYTES_MAX} bytes"
+                 have at most {CHANNEL_NAME_BYTES_MAX} bytes"
             ));
         }
-        self.change(|subscriptions| subscriptions.add(subscriber.get_or_insert_with(create), kind, name));
+        self.update_subscriptions(|subscriptions| {
+            subscriptions.add(subscriber.get_or_insert_with(create), kind, name)
+        });
         // Announce the subscriber immediately. Other nodes broadcast their messages only after an
         // announcement.
-        self.tell_others(Broadcast::Listening);
-        Ok(told(
-            if kind == Kind::Channel { "subscribe" } else { "psubscribe" },
+        self.broadcast_to_peers(Broadcast::Listening);
+        Ok(subscription_reply(
+            if kind == SubscriptionKind::Channel { "subscribe" } else { "psubscribe" },
             Some(name),
-            count(subscriber),
+            subscription_count(subscriber),
         ))
     }
 
@@ -214,47 +220,50 @@ impl Channels {
     pub(super) fn unsubscribe(
         &self,
         subscriber: &mut Option<Subscriber>,
-        kind: Kind,
+        kind: SubscriptionKind,
         names: &[Bytes],
     ) -> Vec<Reply> {
-        let word = if kind == Kind::Channel { "unsubscribe" } else { "punsubscribe" };
-        let held = subscriber.iter().flat_map(|subscriber| &subscriber.names);
-        let all: Vec<Bytes> = held.filter(|(of, _)| *of == kind).map(|(_, name)| name.clone()).collect();
-        let names = if names.is_empty() { &all } else { names };
+        let action = if kind == SubscriptionKind::Channel { "unsubscribe" } else { "punsubscribe" };
+        let subscribed = subscriber.iter().flat_map(|subscriber| &subscriber.subscriptions);
+        let all_names: Vec<Bytes> = subscribed
+            .filter(|(subscribed_kind, _)| *subscribed_kind == kind)
+            .map(|(_, name)| name.clone())
+            .collect();
+        let names = if names.is_empty() { &all_names } else { names };
         let mut replies = Vec::new();
         for name in names {
             if let Some(subscriber) = subscriber {
-                self.change(|subscriptions| subscriptions.remove(subscriber, kind, name));
+                self.update_subscriptions(|subscriptions| subscriptions.remove(subscriber, kind, name));
             }
-            replies.push(told(word, Some(name), count(subscriber)));
+            replies.push(subscription_reply(action, Some(name), subscription_count(subscriber)));
         }
         if names.is_empty() {
-            replies.push(told(word, None, count(subscriber)));
+            replies.push(subscription_reply(action, None, subscription_count(subscriber)));
         }
-        subscriber.take_if(|subscriber| subscriber.names.is_empty());
+        subscriber.take_if(|subscriber| subscriber.subscriptions.is_empty());
         replies
     }
 
     /// Removes all subscriptions of a connection that has closed or was reset.
-    pub(super) fn leave(&self, mut subscriber: Option<Subscriber>) {
+    pub(super) fn remove_subscriber(&self, mut subscriber: Option<Subscriber>) {
         if subscriber.is_some() {
-            self.unsubscribe(&mut subscriber, Kind::Channel, &[]);
-            self.unsubscribe(&mut subscriber, Kind::Pattern, &[]);
+            self.unsubscribe(&mut subscriber, SubscriptionKind::Channel, &[]);
+            self.unsubscribe(&mut subscriber, SubscriptionKind::Pattern, &[]);
         }
     }
 
-    fn change(&self, change: impl FnOnce(&mut Subscriptions)) {
+    fn update_subscriptions(&self, change: impl FnOnce(&mut Subscriptions)) {
         let mut subscriptions = self.subscriptions.lock();
         change(&mut subscriptions);
-        self.are_heard.store(!subscriptions.is_empty(), Ordering::Relaxed);
+        self.has_local_subscribers.store(!subscriptions.is_empty(), Ordering::Relaxed);
     }
 }
 
-fn count(subscriber: &Option<Subscriber>) -> usize {
-    subscriber.as_ref().map_or(0, |subscriber| subscriber.names.len())
+fn subscription_count(subscriber: &Option<Subscriber>) -> usize {
+    subscriber.as_ref().map_or(0, |subscriber| subscriber.subscriptions.len())
 }
 
-fn told(word: &'static str, name: Option<&Bytes>, count: usize) -> Reply {
+fn subscription_reply(action: &'static str, name: Option<&Bytes>, count: usize) -> Reply {
     let name = name.map_or(Reply::Nil, |name| Reply::Bulk(name.clone()));
-    Reply::Push(vec![Reply::bulk(word), name, Reply::Integer(i64::try_from(count).unwrap_or(i64::MAX))])
+    Reply::Push(vec![Reply::bulk(action), name, Reply::Integer(i64::try_from(count).unwrap_or(i64::MAX))])
 }

@@ -5,69 +5,77 @@ use sojourn_service::access::Role;
 use sojourn_service::service::{Permit, Service};
 
 use super::Args;
-use super::arguments::{integer, name_of};
-use crate::channels::{STEPS_MAX, matches};
-use crate::client::{Client, DATABASES};
-use crate::error::{Answer, SYNTAX, error};
+use super::arguments::{parse_integer, uppercase_keyword};
+use crate::channels::{GLOB_STEPS_MAX, glob_matches};
+use crate::client::{ClientContext, DATABASE_COUNT};
+use crate::error::{CommandResult, SYNTAX_ERROR, error};
 use crate::keyspace::check_reply_bytes;
 use crate::protocol::Reply;
 
 /// The number of records that one `SCAN` examines if it has no `COUNT` option.
-const COUNT: usize = 10;
-const COUNT_MAX: usize = 1_000;
+const SCAN_COUNT_DEFAULT: usize = 10;
+const SCAN_COUNT_MAX: usize = 1_000;
 /// The maximum number of keys in a `KEYS` reply. The whole reply is built in memory before it is sent.
-const KEYS_MAX: usize = 100_000;
+const KEYS_PER_REPLY_MAX: usize = 100_000;
 /// The width of a `SCAN` cursor in bits. Some clients store the cursor in an `f64`, which is exact up to 53
 /// bits.
 const CURSOR_BITS: u32 = 53;
 
-pub(super) fn is_flush_mode(options: Args<'_>) -> bool {
+pub(super) fn are_valid_flush_options(options: Args<'_>) -> bool {
     matches!(options, [] | [_])
-        && options.iter().all(|mode| matches!(name_of(mode).as_ref(), "SYNC" | "ASYNC"))
+        && options.iter().all(|mode| matches!(uppercase_keyword(mode).as_ref(), "SYNC" | "ASYNC"))
 }
 
-impl Client {
-    pub(crate) async fn of_database(&self, name: &'static str, args: Args<'_>) -> Answer {
+impl ClientContext {
+    pub(crate) async fn run_database_command(&self, name: &'static str, args: Args<'_>) -> CommandResult {
         match name {
-            "keys" => self.keys(args[1]).await,
+            "keys" => self.run_keys_command(args[1]).await,
             "scan" => self.scan(args[1], &args[2..]).await,
             "dbsize" => {
-                let keys = self.shared.keys.count(&self.permit("DBSIZE", Role::Read)?).await?.keys();
+                let keys = self
+                    .shared
+                    .key_service
+                    .count_keys(&self.request_permit("DBSIZE", Role::Read)?)
+                    .await?
+                    .key_count();
                 Ok(Reply::Integer(i64::try_from(keys).unwrap_or(i64::MAX)))
             }
-            "script" => self.of_script_cache(args).await,
+            "script" => self.run_script_cache_command(args).await,
             "info" => self.info(&args[1..]).await,
-            _ if !is_flush_mode(&args[1..]) => error(SYNTAX),
+            _ if !are_valid_flush_options(&args[1..]) => error(SYNTAX_ERROR),
             "flushdb" => self.flush("FLUSHDB", self.database..self.database + 1).await,
-            _ => self.flush("FLUSHALL", 0..DATABASES).await,
+            _ => self.flush("FLUSHALL", 0..DATABASE_COUNT).await,
         }
     }
 
-    async fn flush(&self, audit_name: &'static str, databases: std::ops::Range<u32>) -> Answer {
+    async fn flush(&self, audit_name: &'static str, databases: std::ops::Range<u32>) -> CommandResult {
         let clients: Vec<Self> = databases.map(|database| self.in_database(database)).collect();
-        let permits: Vec<Permit<'_>> =
-            clients.iter().map(|client| client.permit(audit_name, Role::Admin)).collect::<Answer<_>>()?;
-        futures::future::try_join_all(permits.iter().map(|permit| self.shared.keys.flush(permit))).await?;
+        let permits: Vec<Permit<'_>> = clients
+            .iter()
+            .map(|client| client.request_permit(audit_name, Role::Admin))
+            .collect::<CommandResult<_>>()?;
+        futures::future::try_join_all(permits.iter().map(|permit| self.shared.key_service.flush(permit)))
+            .await?;
         Ok(Reply::OK)
     }
 
-    async fn keys(&self, pattern: &[u8]) -> Answer {
-        let permit = self.permit("KEYS", Role::Export)?;
-        Service::audited(&permit, async { Ok(self.list_all(&permit, pattern).await) }).await?
+    async fn run_keys_command(&self, pattern: &[u8]) -> CommandResult {
+        let permit = self.request_permit("KEYS", Role::Export)?;
+        Service::run_audited(&permit, async { Ok(self.list_all_keys(&permit, pattern).await) }).await?
     }
 
-    async fn list_all(&self, permit: &Permit<'_>, pattern: &[u8]) -> Answer {
+    async fn list_all_keys(&self, permit: &Permit<'_>, pattern: &[u8]) -> CommandResult {
         let mut keys = Vec::new();
-        let mut bytes = self.account.charge(0);
+        let mut bytes = self.buffer_account.charge(0);
         let mut after = None;
         loop {
             let names;
-            (names, after) = self.list(permit, pattern, after, COUNT_MAX).await?;
-            bytes.set(bytes.bytes() + names.iter().map(Reply::bytes).sum::<usize>());
+            (names, after) = self.list_key_page(permit, pattern, after, SCAN_COUNT_MAX).await?;
+            bytes.resize(bytes.bytes() + names.iter().map(Reply::memory_bytes).sum::<usize>());
             check_reply_bytes(bytes.bytes())?;
             keys.extend(names);
-            if keys.len() > KEYS_MAX {
-                return error(format!("ERR KEYS returns at most {KEYS_MAX} keys; use SCAN"));
+            if keys.len() > KEYS_PER_REPLY_MAX {
+                return error(format!("ERR KEYS returns at most {KEYS_PER_REPLY_MAX} keys; use SCAN"));
             }
             if after.is_none() {
                 return Ok(Reply::Array(keys));
@@ -75,56 +83,57 @@ impl Client {
         }
     }
 
-    async fn scan(&self, cursor: &[u8], options: Args<'_>) -> Answer {
+    async fn scan(&self, cursor: &[u8], options: Args<'_>) -> CommandResult {
         let Some(cursor) = str::from_utf8(cursor).ok().and_then(|text| text.parse::<u64>().ok()) else {
             return error("ERR invalid cursor");
         };
         let mut pattern: &[u8] = b"*";
-        let mut count = COUNT;
+        let mut count = SCAN_COUNT_DEFAULT;
         for option in options.chunks(2) {
-            match (name_of(option[0]).as_ref(), option.get(1)) {
-                ("MATCH", Some(wanted)) => pattern = wanted,
-                ("COUNT", Some(wanted)) => match usize::try_from(integer(wanted)?) {
-                    Ok(wanted @ 1..) => count = wanted.min(COUNT_MAX),
-                    _ => return error(SYNTAX),
+            match (uppercase_keyword(option[0]).as_ref(), option.get(1)) {
+                ("MATCH", Some(argument)) => pattern = argument,
+                ("COUNT", Some(argument)) => match usize::try_from(parse_integer(argument)?) {
+                    Ok(argument @ 1..) => count = argument.min(SCAN_COUNT_MAX),
+                    _ => return error(SYNTAX_ERROR),
                 },
                 ("TYPE", Some(_)) => return error("ERR SCAN with TYPE is not supported"),
-                _ => return error(SYNTAX),
+                _ => return error(SYNTAX_ERROR),
             }
         }
-        let permit = self.permit("SCAN", Role::Export)?;
-        let list =
-            async { Ok(self.list(&permit, pattern, (cursor > 0).then(|| last_of(cursor)), count).await) };
-        let (names, last) = Service::audited(&permit, list).await??;
-        Ok(Reply::Array(vec![Reply::bulk(last.map_or(0, cursor_of).to_string()), Reply::Array(names)]))
+        let permit = self.request_permit("SCAN", Role::Export)?;
+        let list = async {
+            Ok(self.list_key_page(&permit, pattern, (cursor > 0).then(|| cursor_to_key(cursor)), count).await)
+        };
+        let (names, last) = Service::run_audited(&permit, list).await??;
+        Ok(Reply::Array(vec![Reply::bulk(last.map_or(0, key_to_cursor).to_string()), Reply::Array(names)]))
     }
 
     /// Scans up to `count` records, and returns the key names that match `pattern` and the position to resume
     /// from. Fails if the pattern may match keys whose names are not stored, instead of returning an
     /// incomplete list.
-    async fn list(
+    async fn list_key_page(
         &self,
         permit: &Permit<'_>,
         pattern: &[u8],
         after: Option<Key>,
         count: usize,
-    ) -> Answer<(Vec<Reply>, Option<Key>)> {
-        let scanned = self.shared.keys.scan(permit, after, count).await?;
-        if scanned.unnamed > 0 && !self.shared.rules.lists_all_with_prefix(&literal_prefix(pattern)) {
+    ) -> CommandResult<(Vec<Reply>, Option<Key>)> {
+        let scanned = self.shared.key_service.scan(permit, after, count).await?;
+        if scanned.unnamed_keys > 0 && !self.shared.rules.lists_all_with_prefix(&literal_prefix(pattern)) {
             return error(
                 "ERR this pattern may match keys whose names are not stored; set `listed = true` in a \
                  [[redis.prefix]] section that covers it",
             );
         }
-        let mut steps_left = STEPS_MAX;
+        let mut steps_left = GLOB_STEPS_MAX;
         let mut names = Vec::new();
         for name in scanned.names {
-            let Some(is_match) = matches(pattern, &name, &mut steps_left) else {
+            let Some(is_match) = glob_matches(pattern, &name, &mut steps_left) else {
                 return error("ERR the pattern takes too long to match");
             };
             names.extend(is_match.then_some(Reply::Bulk(name)));
         }
-        Ok((names, scanned.last))
+        Ok((names, scanned.cursor))
     }
 }
 
@@ -145,13 +154,13 @@ fn literal_prefix(mut pattern: &[u8]) -> Vec<u8> {
 
 /// Converts a record key to a `SCAN` cursor by keeping its leading `CURSOR_BITS` bits. Record keys are
 /// hashes, so collisions are extremely unlikely.
-fn cursor_of(Key(key): Key) -> u64 {
+fn key_to_cursor(Key(key): Key) -> u64 {
     // Cursor 0 is reserved for the start and the end of a scan.
     ((u128::from_be_bytes(key) >> (u128::BITS - CURSOR_BITS)) as u64).max(1)
 }
 
 /// Returns the highest record key that starts with the cursor's bits. A scan resumes after this key.
-fn last_of(cursor: u64) -> Key {
+fn cursor_to_key(cursor: u64) -> Key {
     let first = u128::from(cursor.min((1 << CURSOR_BITS) - 1)) << (u128::BITS - CURSOR_BITS);
     Key((first | u128::MAX >> CURSOR_BITS).to_be_bytes())
 }

@@ -9,8 +9,8 @@ use sojourn_service::service::keys::KeyCount;
 
 use super::Args;
 use super::server::REDIS_VERSION;
-use crate::client::Client;
-use crate::error::Answer;
+use crate::client::ClientContext;
+use crate::error::CommandResult;
 use crate::keyspace::RULES_BY_TAG;
 use crate::protocol::Reply;
 
@@ -29,42 +29,44 @@ const SECTIONS: [(&str, bool); 9] = [
 
 /// Returns the `INFO` reply of a node that is still loading its data.
 pub(crate) fn info_while_starting() -> Reply {
-    Reply::Text(format!("# Server\r\nredis_version:{REDIS_VERSION}\r\n\r\n# Persistence\r\nloading:1\r\n"))
+    Reply::VerbatimString(format!(
+        "# Server\r\nredis_version:{REDIS_VERSION}\r\n\r\n# Persistence\r\nloading:1\r\n"
+    ))
 }
 
 /// The `name:value` lines of one `INFO` section.
 #[derive(Default)]
-struct Fields(String);
+struct InfoSection(String);
 
-impl Fields {
+impl InfoSection {
     fn add(&mut self, name: impl Display, value: impl Display) {
         let _ = write!(self.0, "{name}:{value}\r\n");
     }
 }
 
-impl Client {
-    pub(super) async fn info(&self, requested: Args<'_>) -> Answer {
-        let is_named =
+impl ClientContext {
+    pub(super) async fn info(&self, requested: Args<'_>) -> CommandResult {
+        let is_requested =
             |name: &str| requested.iter().any(|section| section.eq_ignore_ascii_case(name.as_bytes()));
-        let wants_all = is_named("all") || is_named("everything");
-        let wants_default = requested.is_empty() || is_named("default");
+        let wants_all = is_requested("all") || is_requested("everything");
+        let wants_default = requested.is_empty() || is_requested("default");
         let mut sections = Vec::new();
         for (name, is_default) in SECTIONS {
-            if wants_all || wants_default && is_default || is_named(name) {
-                sections.push(format!("# {name}\r\n{}", self.section(name).await.0));
+            if wants_all || wants_default && is_default || is_requested(name) {
+                sections.push(format!("# {name}\r\n{}", self.build_info_section(name).await.0));
             }
         }
         // This section reads every record of the region, so even `INFO all` omits it.
-        if is_named("logout_rules") {
-            sections.push(self.logout_rules().await?);
+        if is_requested("logout_rules") {
+            sections.push(self.build_logout_rules_section().await?);
         }
-        Ok(Reply::Text(sections.join("\r\n")))
+        Ok(Reply::VerbatimString(sections.join("\r\n")))
     }
 
-    async fn section(&self, name: &str) -> Fields {
+    async fn build_info_section(&self, name: &str) -> InfoSection {
         let shared = &self.shared;
-        let counters = shared.keys.counters().redis();
-        let mut fields = Fields::default();
+        let counters = shared.key_service.counters().redis();
+        let mut fields = InfoSection::default();
         match name {
             "Server" => {
                 let uptime = shared.env.clock.monotonic().saturating_sub(shared.stats.started_at).as_secs();
@@ -81,7 +83,7 @@ impl Client {
                 fields.add("blocked_clients", 0);
             }
             "Memory" => {
-                let bytes = shared.keys.cache_bytes();
+                let bytes = shared.key_service.cache_bytes();
                 fields.add("used_memory", bytes);
                 fields.add("used_memory_human", format_args!("{:.2}M", bytes as f64 / f64::from(1 << 20)));
                 // Records that are evicted from the cache stay on disk, so memory does not limit the number
@@ -118,7 +120,7 @@ impl Client {
             "Cluster" => fields.add("cluster_enabled", 0),
             _ => {
                 for (database, KeyCount { keys, expiring }) in shared.stats.key_counts(shared).await {
-                    if keys > 0 && self.caller.sees(&shared.namespaces[database]) {
+                    if keys > 0 && self.caller.can_see_namespace(&shared.namespaces[database]) {
                         fields.add(
                             format_args!("db{database}"),
                             format_args!("keys={keys},expires={expiring},avg_ttl=0"),
@@ -132,8 +134,8 @@ impl Client {
 
     /// Builds the `Logout_rules` section, which counts this database's keys by the logout rule that applied
     /// when they were created.
-    async fn logout_rules(&self) -> Answer<String> {
-        let counted = self.shared.keys.count(&self.permit("INFO", Role::Read)?).await?;
+    async fn build_logout_rules_section(&self) -> CommandResult<String> {
+        let counted = self.shared.key_service.count_keys(&self.request_permit("INFO", Role::Read)?).await?;
         let [unrecorded, by_rule @ ..] = counted.keys_by_tag;
         let mut text = "# Logout_rules\r\n".to_owned();
         for (rule, keys) in RULES_BY_TAG.into_iter().zip(by_rule) {

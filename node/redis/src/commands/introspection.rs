@@ -4,38 +4,40 @@
 
 use bytes::Bytes;
 
-use super::arguments::{count, name_of, text};
-use super::table::{COMMANDS, Command, KeyPositions, Kind, Spec};
-use crate::error::{Answer, error};
+use super::arguments::{count_reply, escape_for_error, uppercase_keyword};
+use super::table::{COMMANDS, Command, CommandKind, CommandSpec, KeyPositions};
+use crate::error::{CommandResult, error};
 use crate::protocol::Reply;
 
-pub(super) fn command(arguments: &[Bytes]) -> Answer {
-    let all = || Reply::Array(COMMANDS.iter().map(describe).collect());
-    let Some((action, names)) = arguments.split_first() else { return Ok(all()) };
-    match (name_of(action).as_ref(), names) {
-        ("COUNT", []) => Ok(count(COMMANDS.len())),
+pub(super) fn run_command_introspection(arguments: &[Bytes]) -> CommandResult {
+    let describe_all = || Reply::Array(COMMANDS.iter().map(describe_command).collect());
+    let Some((action, names)) = arguments.split_first() else { return Ok(describe_all()) };
+    match (uppercase_keyword(action).as_ref(), names) {
+        ("COUNT", []) => Ok(count_reply(COMMANDS.len())),
         ("LIST", []) => Ok(Reply::Array(COMMANDS.iter().map(|spec| Reply::bulk(spec.name)).collect())),
-        ("INFO", []) => Ok(all()),
+        ("INFO", []) => Ok(describe_all()),
         ("INFO", _) => {
             let found = names.iter().map(|name| Command::find(name));
             Ok(Reply::Array(
-                found.map(|command| command.map_or(Reply::Nil, |command| describe(&command))).collect(),
+                found
+                    .map(|command| command.map_or(Reply::Nil, |command| describe_command(&command)))
+                    .collect(),
             ))
         }
         ("DOCS", _) => Ok(Reply::Map(Vec::new())),
-        _ => error(format!("ERR unknown subcommand '{}' for COMMAND", text(action))),
+        _ => error(format!("ERR unknown subcommand '{}' for COMMAND", escape_for_error(action))),
     }
 }
 
-fn describe(spec: &Spec) -> Reply {
+fn describe_command(spec: &CommandSpec) -> Reply {
     let flag = match &spec.kind {
-        Kind::Keys(command) => Some(if command.access.writes { "write" } else { "readonly" }),
-        Kind::Eval => Some("movablekeys"),
-        Kind::Channels | Kind::Subscription => Some("pubsub"),
+        CommandKind::Keys(command) => Some(if command.access.may_write { "write" } else { "readonly" }),
+        CommandKind::Eval => Some("movablekeys"),
+        CommandKind::PubSub | CommandKind::Subscription => Some("pubsub"),
         _ => None,
     };
     let first_last_and_step = match &spec.kind {
-        Kind::Keys(command) => match command.positions {
+        CommandKind::Keys(command) => match command.key_positions {
             KeyPositions::First => [1, 1, 1],
             KeyPositions::All if spec.arity > 0 => [1, i64::from(spec.arity) - 1, 1],
             KeyPositions::All => [1, -1, 1],
@@ -47,7 +49,7 @@ fn describe(spec: &Spec) -> Reply {
     let mut fields = vec![
         Reply::bulk(spec.name),
         Reply::Integer(spec.arity.into()),
-        Reply::Set(flag.map(Reply::word).into_iter().collect()),
+        Reply::Set(flag.map(Reply::simple_string).into_iter().collect()),
     ];
     fields.extend(first_last_and_step.map(Reply::Integer));
     // The remaining four fields are empty: ACL categories, tips, key specifications and subcommands.

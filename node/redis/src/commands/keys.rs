@@ -2,30 +2,35 @@
 //!
 //! This module is pure: it uses no clock, randomness or I/O.
 
-use super::arguments::{TimeForm, integer, name_of, text};
-use super::{Args, Outcome};
-use crate::error::{Answer, error};
+use super::arguments::{ExpiryFormat, escape_for_error, parse_integer, uppercase_keyword};
+use super::{Args, KeyCommandResult};
+use crate::error::{CommandResult, error};
 use crate::keyspace::{Content, Transaction};
 use crate::protocol::Reply;
 
-pub(super) fn del<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
+pub(super) fn del<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> KeyCommandResult<'t> {
     Ok(args[1..].iter().filter(|name| keys.key(name).delete()).count().into())
 }
 
-pub(super) fn exists<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
+pub(super) fn exists<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> KeyCommandResult<'t> {
     Ok(args[1..].iter().filter(|name| keys.key(name).exists()).count().into())
 }
 
-pub(super) fn type_name<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
-    Ok(Reply::word(keys.key(args[1]).content().map_or("none", Content::type_name)).into())
+pub(super) fn type_name<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> KeyCommandResult<'t> {
+    Ok(Reply::simple_string(keys.key(args[1]).content().map_or("none", Content::type_name)).into())
 }
 
-fn set_expiry<'t>(keys: &mut Transaction<'_>, args: Args<'_>, form: TimeForm, command: &str) -> Outcome<'t> {
+fn set_expiry<'t>(
+    keys: &mut Transaction<'_>,
+    args: Args<'_>,
+    form: ExpiryFormat,
+    command: &str,
+) -> KeyCommandResult<'t> {
     const FLAGS: [&str; 4] = ["NX", "XX", "GT", "LT"];
     let mut flags = [false; 4];
     for option in &args[3..] {
-        let Some(index) = FLAGS.iter().position(|flag| *flag == name_of(option)) else {
-            return error(format!("ERR Unsupported option {}", text(option)));
+        let Some(index) = FLAGS.iter().position(|flag| *flag == uppercase_keyword(option)) else {
+            return error(format!("ERR Unsupported option {}", escape_for_error(option)));
         };
         flags[index] = true;
     }
@@ -37,10 +42,10 @@ fn set_expiry<'t>(keys: &mut Transaction<'_>, args: Args<'_>, form: TimeForm, co
         return error("ERR GT and LT options at the same time are not compatible");
     }
     let now_ms = keys.now_ms();
-    let at_ms = u64::try_from(form.at_ms(integer(args[2])?, now_ms, command)?).unwrap_or(0);
+    let at_ms = u64::try_from(form.to_unix_ms(parse_integer(args[2])?, now_ms, command)?).unwrap_or(0);
     let key = keys.key(args[1]);
     // A key without a TTL counts as having an infinite TTL, so `GT` never applies to it and `LT` always does.
-    let is_excluded = match key.ends_at_ms() {
+    let is_excluded = match key.effective_expiry_ms() {
         Some(old_ms) => nx || gt && at_ms <= old_ms || lt && at_ms >= old_ms,
         None => xx || gt,
     };
@@ -55,25 +60,25 @@ fn set_expiry<'t>(keys: &mut Transaction<'_>, args: Args<'_>, form: TimeForm, co
     Ok(true.into())
 }
 
-pub(super) fn expire<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
-    set_expiry(keys, args, TimeForm::Ex, "expire")
+pub(super) fn expire<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> KeyCommandResult<'t> {
+    set_expiry(keys, args, ExpiryFormat::RelativeSeconds, "expire")
 }
 
-pub(super) fn pexpire<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
-    set_expiry(keys, args, TimeForm::Px, "pexpire")
+pub(super) fn pexpire<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> KeyCommandResult<'t> {
+    set_expiry(keys, args, ExpiryFormat::RelativeMillis, "pexpire")
 }
 
-pub(super) fn expireat<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
-    set_expiry(keys, args, TimeForm::ExAt, "expireat")
+pub(super) fn expireat<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> KeyCommandResult<'t> {
+    set_expiry(keys, args, ExpiryFormat::UnixSeconds, "expireat")
 }
 
-pub(super) fn pexpireat<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
-    set_expiry(keys, args, TimeForm::PxAt, "pexpireat")
+pub(super) fn pexpireat<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> KeyCommandResult<'t> {
+    set_expiry(keys, args, ExpiryFormat::UnixMillis, "pexpireat")
 }
 
-pub(super) fn persist<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
+pub(super) fn persist<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> KeyCommandResult<'t> {
     let key = keys.key(args[1]);
-    let has_ttl = key.exists() && key.ends_at_ms().is_some();
+    let has_ttl = key.exists() && key.effective_expiry_ms().is_some();
     if has_ttl {
         key.set_expiry(None);
     }
@@ -82,34 +87,39 @@ pub(super) fn persist<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outc
 
 /// Builds the reply of `TTL` or a similar command: the time from `since_ms` to the key's expiry, rounded to
 /// units of `unit_ms`. The reply is -1 if the key has no TTL, and -2 if the key does not exist.
-fn end<'t>(keys: &mut Transaction<'_>, name: &[u8], since_ms: u64, unit_ms: u64) -> Outcome<'t> {
+fn expiry_reply<'t>(
+    keys: &mut Transaction<'_>,
+    name: &[u8],
+    since_ms: u64,
+    unit_ms: u64,
+) -> KeyCommandResult<'t> {
     let key = keys.key(name);
     let rounded = |at_ms: u64| {
         i64::try_from(at_ms.saturating_sub(since_ms).saturating_add(unit_ms / 2) / unit_ms)
             .unwrap_or(i64::MAX)
     };
-    Ok(Reply::Integer(if key.exists() { key.ends_at_ms().map_or(-1, rounded) } else { -2 }).into())
+    Ok(Reply::Integer(if key.exists() { key.effective_expiry_ms().map_or(-1, rounded) } else { -2 }).into())
 }
 
-pub(super) fn ttl<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
-    end(keys, args[1], keys.now_ms(), 1_000)
+pub(super) fn ttl<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> KeyCommandResult<'t> {
+    expiry_reply(keys, args[1], keys.now_ms(), 1_000)
 }
 
-pub(super) fn pttl<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
-    end(keys, args[1], keys.now_ms(), 1)
+pub(super) fn pttl<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> KeyCommandResult<'t> {
+    expiry_reply(keys, args[1], keys.now_ms(), 1)
 }
 
-pub(super) fn expiretime<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
-    end(keys, args[1], 0, 1_000)
+pub(super) fn expiretime<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> KeyCommandResult<'t> {
+    expiry_reply(keys, args[1], 0, 1_000)
 }
 
-pub(super) fn pexpiretime<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
-    end(keys, args[1], 0, 1)
+pub(super) fn pexpiretime<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> KeyCommandResult<'t> {
+    expiry_reply(keys, args[1], 0, 1)
 }
 
 /// Renames the key `from` to `to`. Returns `false` if the names are equal, or if `to` exists and `overwrites`
 /// is false.
-fn move_key(keys: &mut Transaction<'_>, from: &[u8], to: &[u8], overwrites: bool) -> Answer<bool> {
+fn rename_key(keys: &mut Transaction<'_>, from: &[u8], to: &[u8], overwrites: bool) -> CommandResult<bool> {
     if !keys.key(from).exists() {
         return error("ERR no such key");
     }
@@ -122,10 +132,10 @@ fn move_key(keys: &mut Transaction<'_>, from: &[u8], to: &[u8], overwrites: bool
     Ok(true)
 }
 
-pub(super) fn rename<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
-    move_key(keys, args[1], args[2], true).map(|_| Reply::OK.into())
+pub(super) fn rename<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> KeyCommandResult<'t> {
+    rename_key(keys, args[1], args[2], true).map(|_| Reply::OK.into())
 }
 
-pub(super) fn renamenx<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
-    Ok(move_key(keys, args[1], args[2], false)?.into())
+pub(super) fn renamenx<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> KeyCommandResult<'t> {
+    Ok(rename_key(keys, args[1], args[2], false)?.into())
 }

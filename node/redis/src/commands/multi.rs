@@ -10,17 +10,17 @@ use bytes::Bytes;
 use sojourn_service::access::Role;
 use sojourn_service::service::keys::KeyAccess;
 
-use super::scripts::declared_keys;
-use super::{Args, Command, Evaluation, Kind, borrowed};
-use crate::client::{Client, Watched};
+use super::scripts::split_keys_and_argv;
+use super::{Args, Command, CommandKind, TransactionRunner, borrow_args};
+use crate::client::{ClientContext, WatchedVersions};
 use crate::connection::Connection;
-use crate::error::{Answer, error};
+use crate::error::{CommandResult, error};
 use crate::keyspace::{Transaction, check_reply_bytes};
 use crate::protocol::Reply;
-use crate::script::Slot;
+use crate::script::ScriptSlot;
 
-const COMMANDS_MAX: usize = 10_000;
-const BYTES_MAX: usize = 16 << 20;
+const QUEUED_COMMANDS_MAX: usize = 10_000;
+const TRANSACTION_BYTES_MAX: usize = 16 << 20;
 const WATCHED_KEYS_MAX: usize = 10_000;
 /// The maximum number of `KEYS`, `SCAN` and `DBSIZE` results that the scripts of one transaction may fetch.
 const LISTINGS_MAX: usize = 256;
@@ -28,25 +28,25 @@ const LISTINGS_MAX: usize = 256;
 /// transaction may be slow, so it needs a script slot and runs like a script.
 const INLINE_COMMANDS_MAX: usize = 64;
 
-type Queued = (Command, Vec<Bytes>);
+type QueuedCommand = (Command, Vec<Bytes>);
 
 /// The transaction state of a connection.
 #[derive(Default)]
-pub(crate) struct Multi {
-    queue: Option<Queue>,
+pub(crate) struct MultiState {
+    queue: Option<CommandQueue>,
     /// The watched keys by database number.
-    watched: BTreeMap<u32, Watched>,
+    watched: BTreeMap<u32, WatchedVersions>,
     watched_bytes: usize,
 }
 
 #[derive(Default)]
-struct Queue {
-    commands: Vec<Queued>,
+struct CommandQueue {
+    commands: Vec<QueuedCommand>,
     bytes: usize,
     is_rejected: bool,
 }
 
-impl Multi {
+impl MultiState {
     pub(crate) fn is_open(&self) -> bool {
         self.queue.is_some()
     }
@@ -57,14 +57,14 @@ impl Multi {
     }
 
     /// Returns the memory that the queued commands and the watched key names use, in bytes.
-    pub(crate) fn bytes(&self) -> usize {
+    pub(crate) fn memory_bytes(&self) -> usize {
         self.queue.as_ref().map_or(0, |queue| queue.bytes) + self.watched_bytes
     }
 
     /// Handles a command that was rejected before it could be queued, and returns its error reply. An open
     /// `MULTI` block is marked so that `EXEC` fails. If the rejected command is `EXEC` itself, the block is
     /// discarded.
-    pub(crate) fn reject(&mut self, args: Args<'_>, error: Reply) -> Reply {
+    pub(crate) fn reject_command(&mut self, args: Args<'_>, error: Reply) -> Reply {
         let is_exec = args.first().is_some_and(|name| name.eq_ignore_ascii_case(b"exec"));
         match (&error, &mut self.queue) {
             (Reply::Error(message), queue) if is_exec => {
@@ -77,52 +77,56 @@ impl Multi {
                 ))
             }
             (_, Some(queue)) => {
-                *queue = Queue { is_rejected: true, ..Queue::default() };
+                *queue = CommandQueue { is_rejected: true, ..CommandQueue::default() };
                 error
             }
             _ => error,
         }
     }
 
-    pub(crate) fn queue(&mut self, client: &Client, command: Command, parts: Vec<Bytes>) -> Reply {
+    pub(crate) fn enqueue(&mut self, client: &ClientContext, command: Command, parts: Vec<Bytes>) -> Reply {
         let Some(queue) = &mut self.queue else { return Reply::Nil };
         queue.bytes += parts.iter().map(|part| part.len() + size_of::<Bytes>()).sum::<usize>();
-        let admitted = match &command.spec().kind {
-            _ if queue.commands.len() >= COMMANDS_MAX || queue.bytes > BYTES_MAX => error(format!(
-                "ERR a transaction may have at most {COMMANDS_MAX} commands and {BYTES_MAX} bytes"
-            )),
-            Kind::Subscription => error("ERR Command not allowed inside a transaction"),
+        let check_result = match &command.spec().kind {
+            _ if queue.commands.len() >= QUEUED_COMMANDS_MAX || queue.bytes > TRANSACTION_BYTES_MAX => {
+                error(format!(
+                    "ERR a transaction may have at most {QUEUED_COMMANDS_MAX} commands and {TRANSACTION_BYTES_MAX} bytes"
+                ))
+            }
+            CommandKind::Subscription => error("ERR Command not allowed inside a transaction"),
             // Each queued command counts against the rate limit. `EXEC` checks the grants again, for the
             // database that is selected when the command runs.
-            Kind::Keys(on_keys) => client.permit(command.audit_name(), on_keys.role()).map(drop),
+            CommandKind::Keys(key_command) => {
+                client.request_permit(command.audit_name(), key_command.required_role()).map(drop)
+            }
             _ => Ok(()),
         };
-        match admitted {
+        match check_result {
             Ok(()) if queue.is_rejected => {}
             Ok(()) => queue.commands.push((command, parts)),
-            Err(error) => return self.reject(&[], error),
+            Err(error) => return self.reject_command(&[], error),
         }
-        Reply::word("QUEUED")
+        Reply::simple_string("QUEUED")
     }
 }
 
 impl Connection {
-    pub(crate) async fn of_multi(&mut self, name: &str, parts: &[Bytes]) -> Answer {
+    pub(crate) async fn run_transaction_command(&mut self, name: &str, parts: &[Bytes]) -> CommandResult {
         match (name, self.multi.is_open()) {
             ("multi", true) => error("ERR MULTI calls can not be nested"),
             ("multi", false) => {
-                self.multi.queue = Some(Queue::default());
+                self.multi.queue = Some(CommandQueue::default());
                 Ok(Reply::OK)
             }
             ("watch", true) => error("ERR WATCH inside MULTI is not allowed"),
             ("watch", false) => self.watch(parts).await,
             (_, false) => error(format!("ERR {} without MULTI", name.to_uppercase())),
             ("discard", true) => {
-                self.multi = Multi::default();
+                self.multi = MultiState::default();
                 Ok(Reply::OK)
             }
             (_, true) => match std::mem::take(&mut self.multi) {
-                Multi { queue: Some(queue), watched, .. } if !queue.is_rejected => {
+                MultiState { queue: Some(queue), watched, .. } if !queue.is_rejected => {
                     self.exec(&queue.commands, watched).await
                 }
                 _ => error("EXECABORT Transaction discarded because of previous errors."),
@@ -130,17 +134,17 @@ impl Connection {
         }
     }
 
-    async fn watch(&mut self, names: &[Bytes]) -> Answer {
-        let watched = self.multi.watched.values().flat_map(Watched::keys).chain(names);
+    async fn watch(&mut self, names: &[Bytes]) -> CommandResult {
+        let watched = self.multi.watched.values().flat_map(WatchedVersions::keys).chain(names);
         let (count, bytes) = watched.fold((0, 0), |(count, bytes), name| (count + 1, bytes + name.len()));
-        if count > WATCHED_KEYS_MAX || bytes > BYTES_MAX {
+        if count > WATCHED_KEYS_MAX || bytes > TRANSACTION_BYTES_MAX {
             return error(format!(
                 "ERR a connection may watch at most {WATCHED_KEYS_MAX} keys, whose names may total at most \
-                 {BYTES_MAX} bytes"
+                 {TRANSACTION_BYTES_MAX} bytes"
             ));
         }
-        let permit = self.client.permit("WATCH", Role::Read)?;
-        let versions = self.client.versions(&permit, names.iter().cloned().collect()).await?;
+        let permit = self.client.request_permit("WATCH", Role::Read)?;
+        let versions = self.client.read_versions(&permit, names.iter().cloned().collect()).await?;
         self.multi.watched_bytes = bytes;
         let watched = self.multi.watched.entry(self.client.database).or_default();
         for (name, version) in versions {
@@ -151,28 +155,43 @@ impl Connection {
         Ok(Reply::OK)
     }
 
-    async fn exec(&mut self, mut commands: &[Queued], mut watched: BTreeMap<u32, Watched>) -> Answer {
-        let mut watched_here = watched.remove(&self.client.database).unwrap_or_default();
+    async fn exec(
+        &mut self,
+        mut commands: &[QueuedCommand],
+        mut watched: BTreeMap<u32, WatchedVersions>,
+    ) -> CommandResult {
+        let mut watched_in_current_db = watched.remove(&self.client.database).unwrap_or_default();
         // A transaction covers only one database, so watched keys in other databases are checked beforehand.
-        for (database, seen) in watched {
+        for (database, watched_versions) in watched {
             let client = self.client.in_database(database);
-            if client.versions(&client.permit("EXEC", Role::Read)?, seen.keys().cloned().collect()).await?
-                != seen
+            if client
+                .read_versions(
+                    &client.request_permit("EXEC", Role::Read)?,
+                    watched_versions.keys().cloned().collect(),
+                )
+                .await?
+                != watched_versions
             {
                 return Ok(Reply::NilArray);
             }
         }
         let mut replies = Vec::with_capacity(commands.len());
         // Once the replies exceed their limit, the remaining commands fail without running.
-        let mut reply_bytes = self.client.account.charge(0);
+        let mut reply_bytes = self.client.buffer_account.charge(0);
         // An empty block still needs one iteration to check its watched keys.
-        while !commands.is_empty() || !watched_here.is_empty() {
-            let splits =
-                |(command, _): &Queued| matches!(command.kind, Kind::Database) || command.name == "select";
-            let atomic = commands.iter().position(splits).unwrap_or(commands.len());
+        while !commands.is_empty() || !watched_in_current_db.is_empty() {
+            let splits_block = |(command, _): &QueuedCommand| {
+                matches!(command.kind, CommandKind::Database) || command.name == "select"
+            };
+            let atomic_len = commands.iter().position(splits_block).unwrap_or(commands.len());
             let outcome = match check_reply_bytes(reply_bytes.bytes()) {
                 Ok(()) => {
-                    self.run_atomically("EXEC", &commands[..atomic], &std::mem::take(&mut watched_here)).await
+                    self.run_atomically(
+                        "EXEC",
+                        &commands[..atomic_len],
+                        &std::mem::take(&mut watched_in_current_db),
+                    )
+                    .await
                 }
                 Err(exceeded) => Err(exceeded),
             };
@@ -181,24 +200,24 @@ impl Connection {
                 Ok(None) => return Ok(Reply::NilArray),
                 Err(error) if replies.is_empty() => return Err(error),
                 // Earlier segments are already committed, so the client still needs their replies.
-                Err(error) => vec![error; atomic].into_iter(),
+                Err(error) => vec![error; atomic_len].into_iter(),
             };
             // Collect the replies in command order. The segment's keyless commands, and the command that
             // split the block, run only now, after the commit.
-            let (part, rest) = commands.split_at(commands.len().min(atomic + 1));
-            for (command, parts) in part {
+            let (segment, rest) = commands.split_at(commands.len().min(atomic_len + 1));
+            for (command, parts) in segment {
                 let reply = match command.kind {
-                    Kind::Keys(_) | Kind::Eval => results.next().unwrap_or(Reply::Nil),
+                    CommandKind::Keys(_) | CommandKind::Eval => results.next().unwrap_or(Reply::Nil),
                     _ => match check_reply_bytes(reply_bytes.bytes()) {
-                        Ok(()) => self.run(*command, parts).await.unwrap_or_else(|error| error),
+                        Ok(()) => self.run_command(*command, parts).await.unwrap_or_else(|error| error),
                         Err(exceeded) => exceeded,
                     },
                 };
-                reply_bytes.set(reply_bytes.bytes() + reply.bytes());
+                reply_bytes.resize(reply_bytes.bytes() + reply.memory_bytes());
                 // Yield periodically, because commands that never wait would otherwise starve other clients
                 // on this thread.
                 tokio::task::consume_budget().await;
-                self.client.count(*command, &reply);
+                self.client.record_command_stats(*command, &reply);
                 replies.push(reply);
             }
             commands = rest;
@@ -207,9 +226,10 @@ impl Connection {
     }
 
     /// Runs one command as its own transaction.
-    pub(crate) async fn run_alone(&mut self, command: Command, parts: &[Bytes]) -> Answer {
-        let replies =
-            self.run_atomically(command.audit_name(), &[(command, parts.to_vec())], &Watched::new()).await?;
+    pub(crate) async fn run_as_transaction(&mut self, command: Command, parts: &[Bytes]) -> CommandResult {
+        let replies = self
+            .run_atomically(command.audit_name(), &[(command, parts.to_vec())], &WatchedVersions::new())
+            .await?;
         Ok(replies.and_then(|mut replies| replies.pop()).unwrap_or(Reply::Nil))
     }
 
@@ -218,35 +238,43 @@ impl Connection {
     async fn run_atomically(
         &mut self,
         audit_name: &'static str,
-        commands: &[Queued],
-        watched: &Watched,
-    ) -> Answer<Option<Vec<Reply>>> {
-        let commands =
-            commands.iter().filter(|(command, _)| matches!(command.kind, Kind::Keys(_) | Kind::Eval));
-        let commands: Vec<_> = commands.map(|(command, parts)| (*command, borrowed(parts))).collect();
+        commands: &[QueuedCommand],
+        watched: &WatchedVersions,
+    ) -> CommandResult<Option<Vec<Reply>>> {
+        let commands = commands
+            .iter()
+            .filter(|(command, _)| matches!(command.kind, CommandKind::Keys(_) | CommandKind::Eval));
+        let commands: Vec<_> = commands.map(|(command, parts)| (*command, borrow_args(parts))).collect();
         if commands.is_empty() && watched.is_empty() {
             return Ok(Some(Vec::new()));
         }
         let mut names = Vec::new();
-        let mut access = KeyAccess { writes: false, looks_up: false, locks_first: true };
+        let mut access = KeyAccess { may_write: false, needs_lookup: false, needs_locks: true };
         for (command, args) in &commands {
             match &command.kind {
-                Kind::Keys(on_keys) => names.extend(on_keys.keys(args).map(Bytes::copy_from_slice)),
+                CommandKind::Keys(key_command) => {
+                    names.extend(key_command.key_names(args).map(Bytes::copy_from_slice))
+                }
                 _ => names.extend(
-                    declared_keys(args).unwrap_or_default().0.iter().map(|name| Bytes::copy_from_slice(name)),
+                    split_keys_and_argv(args)
+                        .unwrap_or_default()
+                        .0
+                        .iter()
+                        .map(|name| Bytes::copy_from_slice(name)),
                 ),
             }
             // Every script is assumed to write, because its commands are not known in advance.
-            access.writes |= !matches!(&command.kind, Kind::Keys(on_keys) if !on_keys.access.writes);
+            access.may_write |=
+                !matches!(&command.kind, CommandKind::Keys(key_command) if !key_command.access.may_write);
         }
-        self.finish_reads_of(&names).await;
+        self.wait_for_commands_on_keys(&names).await;
         let client = &self.client;
-        let permit = client.permit(audit_name, Role::Read)?;
+        let permit = client.request_permit(audit_name, Role::Read)?;
         let may_take_long = commands.len() > INLINE_COMMANDS_MAX
-            || commands.iter().any(|(command, _)| matches!(command.kind, Kind::Eval));
+            || commands.iter().any(|(command, _)| matches!(command.kind, CommandKind::Eval));
         let slots = &client.shared.script_slots;
-        let mut slot: Option<Slot> = None;
-        let mut evaluation = Evaluation::new(client, &permit);
+        let mut script_slot: Option<ScriptSlot> = None;
+        let mut evaluation = TransactionRunner::new(client, &permit);
         let mut listings = 0;
         // Each iteration runs the whole transaction. It is repeated after waiting for a script slot, or after
         // fetching a key listing that a script needs.
@@ -254,25 +282,29 @@ impl Connection {
             let mut lacks_slot = false;
             let run = |keys: &mut Transaction<'_>| {
                 if !may_take_long {
-                    return evaluation.run_all(keys, &commands);
+                    return evaluation.run_commands(keys, &commands);
                 }
                 // The slot is kept if the run must be repeated with more keys. Otherwise, it is released
                 // before the commit.
-                slot = slot.take().or_else(|| slots.try_acquire(client.user()));
-                lacks_slot = slot.is_none();
+                script_slot = script_slot.take().or_else(|| slots.try_acquire(client.user()));
+                lacks_slot = script_slot.is_none();
                 let mut replies = Err(Reply::Nil);
                 if !lacks_slot {
-                    client.shared.env.spawn.compute(&mut || replies = evaluation.run_all(keys, &commands));
+                    client
+                        .shared
+                        .env
+                        .spawn
+                        .compute(&mut || replies = evaluation.run_commands(keys, &commands));
                 }
-                slot.take_if(|_| keys.is_complete());
+                script_slot.take_if(|_| keys.has_all_keys());
                 replies
             };
-            let outcome = client.transact(&permit, names.clone(), (access, None), watched, run).await;
+            let outcome = client.run_transaction(&permit, names.clone(), (access, None), watched, run).await;
             if lacks_slot {
                 // Nothing has run and the keys are unlocked again, so waiting for a slot blocks no other
                 // transaction.
-                slot = Some(slots.acquire(client.user()).await?);
-            } else if evaluation.fetch_listing().await? {
+                script_slot = Some(slots.acquire(client.user()).await?);
+            } else if evaluation.fetch_missing_listing().await? {
                 listings += 1;
             } else {
                 evaluation.finish(matches!(outcome, Ok(Some(_))));

@@ -5,20 +5,20 @@
 
 use bytes::Bytes;
 
-use super::arguments::{name_of, text, wrong_count};
-use crate::address::Address;
+use super::arguments::{escape_for_error, uppercase_keyword, wrong_arity_error};
+use crate::address::HostPort;
 use crate::connection::Connection;
-use crate::error::{Answer, error};
+use crate::error::{CommandResult, error};
 use crate::protocol::Reply;
 
 impl Connection {
-    pub(super) fn sentinel(&self, action: &[u8], arguments: &[Bytes]) -> Answer {
+    pub(super) fn run_sentinel_command(&self, action: &[u8], arguments: &[Bytes]) -> CommandResult {
         let shared = &self.client.shared;
         shared.check_ready()?;
         let master_name = &shared.config.sentinel_master_name;
-        let advertised = Address::parse(&shared.config.advertise);
+        let advertised = HostPort::parse(&shared.config.advertise);
         let address = advertised.as_ref().unwrap_or(&self.local_address);
-        match (name_of(action).as_ref(), arguments) {
+        match (uppercase_keyword(action).as_ref(), arguments) {
             ("MASTERS", []) => Ok(Reply::Array(vec![describe_master(master_name, address)])),
             ("GET-MASTER-ADDR-BY-NAME", [name]) if name != master_name => Ok(Reply::NilArray),
             ("GET-MASTER-ADDR-BY-NAME", [_]) => Ok(Reply::Array(vec![
@@ -40,13 +40,13 @@ impl Connection {
                 | "SLAVES"
                 | "SENTINELS"),
                 _,
-            ) => wrong_count(&format!("sentinel|{}", known.to_ascii_lowercase())),
-            _ => error(format!("ERR unknown subcommand '{}' for SENTINEL", text(action))),
+            ) => wrong_arity_error(&format!("sentinel|{}", known.to_ascii_lowercase())),
+            _ => error(format!("ERR unknown subcommand '{}' for SENTINEL", escape_for_error(action))),
         }
     }
 }
 
-fn describe_master(name: &str, address: &Address) -> Reply {
+fn describe_master(name: &str, address: &HostPort) -> Reply {
     let fields = [
         ("name", name),
         ("ip", &address.host),

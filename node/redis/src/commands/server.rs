@@ -6,38 +6,38 @@ use std::sync::Arc;
 use bytes::Bytes;
 use sojourn_config::RedisConfig;
 
-use super::arguments::{integer, name_of, text, wrong_count};
+use super::arguments::{escape_for_error, parse_integer, uppercase_keyword, wrong_arity_error};
 use super::introspection;
-use crate::channels::{STEPS_MAX, matches};
-use crate::client::DATABASES;
+use crate::channels::{GLOB_STEPS_MAX, glob_matches};
+use crate::client::DATABASE_COUNT;
 use crate::connection::Connection;
-use crate::error::{Answer, SYNTAX, error};
-use crate::protocol::{Reply, Version};
+use crate::error::{CommandResult, SYNTAX_ERROR, error};
+use crate::protocol::{ProtocolVersion, Reply};
 
 /// The Redis version that the server reports. Clients use it to decide which commands are available.
 pub(super) const REDIS_VERSION: &str = "7.0.0";
 
-const NAME_BYTES_MAX: usize = 4 << 10;
+const CLIENT_NAME_BYTES_MAX: usize = 4 << 10;
 
 /// The name of the Redis setting that enables keyspace notifications.
-const EVENTS: &str = "NOTIFY-KEYSPACE-EVENTS";
+const KEYSPACE_EVENTS_SETTING: &str = "NOTIFY-KEYSPACE-EVENTS";
 
 impl Connection {
     /// Runs a connection or server command. `parts` contains the arguments without the command name. The
     /// caller has already checked their number.
-    pub(crate) async fn of_connection(&mut self, name: &str, parts: &[Bytes]) -> Answer {
+    pub(crate) async fn run_connection_command(&mut self, name: &str, parts: &[Bytes]) -> CommandResult {
         // Health checks use `PING` and `ROLE`, so both must fail while the node is not ready.
         if matches!(name, "ping" | "role") {
             self.client.shared.check_ready()?;
         }
         match (name, parts) {
             ("quit", _) => {
-                self.is_over = true;
+                self.is_closing = true;
                 Ok(Reply::OK)
             }
             ("reset", _) => {
                 self.reset();
-                Ok(Reply::word("RESET"))
+                Ok(Reply::simple_string("RESET"))
             }
             ("unwatch", _) => {
                 self.multi.unwatch();
@@ -50,33 +50,36 @@ impl Connection {
             ("role", _) => {
                 Ok(Reply::Array(vec![Reply::bulk("master"), Reply::Integer(0), Reply::Array(Vec::new())]))
             }
-            ("client", [action, rest @ ..]) => self.client(&name_of(action), rest),
-            ("sentinel", [action, rest @ ..]) => self.sentinel(action, rest),
-            ("command", _) => introspection::command(parts),
-            ("config", [action, names @ ..]) if name_of(action) == "GET" => {
-                Ok(settings(&self.client.shared.config, names))
+            ("client", [action, rest @ ..]) => self.run_client_command(&uppercase_keyword(action), rest),
+            ("sentinel", [action, rest @ ..]) => self.run_sentinel_command(action, rest),
+            ("command", _) => introspection::run_command_introspection(parts),
+            ("config", [action, names @ ..]) if uppercase_keyword(action) == "GET" => {
+                Ok(config_get_reply(&self.client.shared.config, names))
             }
             // Keyspace notifications are always enabled, so the value is accepted and ignored.
-            ("config", [action, name, _]) if name_of(action) == "SET" && name_of(name) == EVENTS => {
+            ("config", [action, name, _])
+                if uppercase_keyword(action) == "SET"
+                    && uppercase_keyword(name) == KEYSPACE_EVENTS_SETTING =>
+            {
                 Ok(Reply::OK)
             }
-            ("config", [action, ..]) => error(unknown("CONFIG", action)),
-            _ => stateless(name, parts, self.client.shared.env.clock.wall_ms())
-                .unwrap_or_else(|| error(SYNTAX)),
+            ("config", [action, ..]) => error(unknown_subcommand_message("CONFIG", action)),
+            _ => run_stateless_command(name, parts, self.client.shared.env.clock.wall_ms())
+                .unwrap_or_else(|| error(SYNTAX_ERROR)),
         }
     }
 
     /// Runs `HELLO [version [AUTH user password] [SETNAME name]]`.
-    async fn hello(&mut self, parts: &[Bytes]) -> Answer {
+    async fn hello(&mut self, parts: &[Bytes]) -> CommandResult {
         let version = match parts.first().map(|version| &**version) {
-            None => self.version,
-            Some(b"2") => Version::Two,
-            Some(b"3") => Version::Three,
+            None => self.protocol_version,
+            Some(b"2") => ProtocolVersion::Resp2,
+            Some(b"3") => ProtocolVersion::Resp3,
             Some(_) => return error("NOPROTO unsupported protocol version"),
         };
         let mut rest = parts.get(1..).unwrap_or_default();
         while let [option, after @ ..] = rest {
-            rest = match (name_of(option).as_ref(), after) {
+            rest = match (uppercase_keyword(option).as_ref(), after) {
                 ("AUTH", [user, password, after @ ..]) => {
                     self.log_in(user, password).await?;
                     after
@@ -85,17 +88,17 @@ impl Connection {
                     self.set_name(name)?;
                     after
                 }
-                _ => return error(SYNTAX),
+                _ => return error(SYNTAX_ERROR),
             };
         }
-        if !self.is_admitted() {
+        if !self.is_authenticated() {
             return error(
                 "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO <proto> AUTH <user> <pass> option can be used to authenticate the client and select the RESP protocol version at the same time",
             );
         }
-        self.version = version;
-        let number = if version == Version::Three { 3 } else { 2 };
-        let facts = [
+        self.protocol_version = version;
+        let number = if version == ProtocolVersion::Resp3 { 3 } else { 2 };
+        let properties = [
             ("server", Reply::bulk("redis")),
             ("version", Reply::bulk(REDIS_VERSION)),
             ("proto", Reply::Integer(number)),
@@ -104,12 +107,12 @@ impl Connection {
             ("role", Reply::bulk("master")),
             ("modules", Reply::Array(Vec::new())),
         ];
-        Ok(Reply::Map(facts.into_iter().map(|(name, fact)| (Reply::bulk(name), fact)).collect()))
+        Ok(Reply::Map(properties.into_iter().map(|(name, value)| (Reply::bulk(name), value)).collect()))
     }
 
-    fn select(&mut self, database: &[u8]) -> Answer {
-        match u32::try_from(integer(database)?) {
-            Ok(database) if database < DATABASES => {
+    fn select(&mut self, database: &[u8]) -> CommandResult {
+        match u32::try_from(parse_integer(database)?) {
+            Ok(database) if database < DATABASE_COUNT => {
                 self.client = Arc::new(self.client.in_database(database));
                 Ok(Reply::OK)
             }
@@ -117,59 +120,59 @@ impl Connection {
         }
     }
 
-    fn client(&mut self, action: &str, parts: &[Bytes]) -> Answer {
+    fn run_client_command(&mut self, action: &str, parts: &[Bytes]) -> CommandResult {
         match (action, parts) {
             ("SETNAME", [name]) => self.set_name(name),
-            ("GETNAME", []) if self.name.is_empty() => Ok(Reply::Nil),
-            ("GETNAME", []) => Ok(Reply::Bulk(self.name.clone())),
+            ("GETNAME", []) if self.client_name.is_empty() => Ok(Reply::Nil),
+            ("GETNAME", []) => Ok(Reply::Bulk(self.client_name.clone())),
             ("ID", []) => Ok(Reply::Integer(self.id)),
             ("SETINFO", [_, _]) => Ok(Reply::OK),
             // Clients treat an error from any other subcommand as a missing feature.
-            _ => error(unknown("CLIENT", action.as_bytes())),
+            _ => error(unknown_subcommand_message("CLIENT", action.as_bytes())),
         }
     }
 
-    fn set_name(&mut self, name: &Bytes) -> Answer {
+    fn set_name(&mut self, name: &Bytes) -> CommandResult {
         if !name.iter().all(u8::is_ascii_graphic) {
             return error("ERR Client names cannot contain spaces, newlines or special characters.");
         }
-        if name.len() > NAME_BYTES_MAX {
-            return error(format!("ERR a client name may have at most {NAME_BYTES_MAX} bytes"));
+        if name.len() > CLIENT_NAME_BYTES_MAX {
+            return error(format!("ERR a client name may have at most {CLIENT_NAME_BYTES_MAX} bytes"));
         }
-        self.name = name.clone();
+        self.client_name = name.clone();
         Ok(Reply::OK)
     }
 }
 
 /// Builds the `CONFIG GET` reply from the few settings that clients and monitoring tools request. For
 /// example, Spring checks that keyspace notifications are enabled.
-fn settings(config: &RedisConfig, patterns: &[Bytes]) -> Reply {
+fn config_get_reply(config: &RedisConfig, patterns: &[Bytes]) -> Reply {
     let settings = [
-        ("databases", DATABASES.to_string()),
+        ("databases", DATABASE_COUNT.to_string()),
         ("maxclients", config.connections_max.to_string()),
         ("maxmemory", "0".to_owned()),
         ("maxmemory-policy", "noeviction".to_owned()),
         ("notify-keyspace-events", "gxKE".to_owned()),
     ];
     let patterns: Vec<_> = patterns.iter().map(|pattern| pattern.to_ascii_lowercase()).collect();
-    let mut steps_left = STEPS_MAX;
+    let mut steps_left = GLOB_STEPS_MAX;
     let matching = settings.into_iter().filter(|(name, _)| {
-        patterns.iter().any(|pattern| matches(pattern, name.as_bytes(), &mut steps_left) == Some(true))
+        patterns.iter().any(|pattern| glob_matches(pattern, name.as_bytes(), &mut steps_left) == Some(true))
     });
     Reply::Map(matching.map(|(name, value)| (Reply::bulk(name), Reply::bulk(value))).collect())
 }
 
-fn unknown(command: &str, action: &[u8]) -> String {
-    format!("ERR unknown subcommand '{}' for {command}", text(action))
+fn unknown_subcommand_message(command: &str, action: &[u8]) -> String {
+    format!("ERR unknown subcommand '{}' for {command}", escape_for_error(action))
 }
 
 /// Runs `PING`, `ECHO` or `TIME`, and returns `None` for any other command. These commands need no connection
 /// state, so scripts can call them too.
-pub(super) fn stateless(name: &str, parts: &[Bytes], now_ms: u64) -> Option<Answer> {
+pub(super) fn run_stateless_command(name: &str, parts: &[Bytes], now_ms: u64) -> Option<CommandResult> {
     Some(match (name, parts) {
-        ("ping", []) => Ok(Reply::word("PONG")),
+        ("ping", []) => Ok(Reply::simple_string("PONG")),
         ("ping" | "echo", [message]) => Ok(Reply::Bulk(message.clone())),
-        ("ping", _) => wrong_count(name),
+        ("ping", _) => wrong_arity_error(name),
         ("time", _) => {
             let time = [now_ms / 1_000, now_ms % 1_000 * 1_000];
             Ok(Reply::Array(time.map(|part| Reply::bulk(part.to_string())).into()))

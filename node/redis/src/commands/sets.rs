@@ -2,36 +2,36 @@
 //!
 //! This module is pure: it uses no clock, randomness or I/O.
 
-use super::{Args, Outcome};
-use crate::keyspace::{Members, Transaction};
+use super::{Args, KeyCommandResult};
+use crate::keyspace::{SetMembers, Transaction};
 use crate::protocol::Reply;
 
-pub(super) fn sadd<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
+pub(super) fn sadd<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> KeyCommandResult<'t> {
     Ok(keys.key(args[1]).add_members(&args[2..])?.into())
 }
 
-pub(super) fn srem<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
+pub(super) fn srem<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> KeyCommandResult<'t> {
     let key = keys.key(args[1]);
     // Fails with `WRONGTYPE` if the key is not a set.
-    key.members()?;
-    Ok(key.remove(&args[2..]).into())
+    key.as_set()?;
+    Ok(key.remove_entries(&args[2..]).into())
 }
 
-pub(super) fn smembers<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
-    Ok(Reply::Set(keys.key(args[1]).members()?.into_iter().flatten().cloned().map(Reply::Bulk).collect())
+pub(super) fn smembers<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> KeyCommandResult<'t> {
+    Ok(Reply::Set(keys.key(args[1]).as_set()?.into_iter().flatten().cloned().map(Reply::Bulk).collect())
         .into())
 }
 
-pub(super) fn sismember<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
-    Ok(keys.key(args[1]).members()?.is_some_and(|members| members.contains(args[2])).into())
+pub(super) fn sismember<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> KeyCommandResult<'t> {
+    Ok(keys.key(args[1]).as_set()?.is_some_and(|members| members.contains(args[2])).into())
 }
 
-pub(super) fn smismember<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
-    let members = keys.key(args[1]).members()?;
+pub(super) fn smismember<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> KeyCommandResult<'t> {
+    let members = keys.key(args[1]).as_set()?;
     let is_member = |member: &&[u8]| Reply::Integer(members.is_some_and(|all| all.contains(*member)).into());
     Ok(Reply::Array(args[2..].iter().map(is_member).collect()).into())
 }
 
-pub(super) fn scard<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
-    Ok(keys.key(args[1]).members()?.map_or(0, Members::len).into())
+pub(super) fn scard<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> KeyCommandResult<'t> {
+    Ok(keys.key(args[1]).as_set()?.map_or(0, SetMembers::len).into())
 }

@@ -3,23 +3,23 @@
 //!
 //! This module is pure: it uses no clock, randomness or I/O.
 
-use super::arguments::{Options, TimeForm, integer, wrong_count};
-use super::{Args, Outcome, Output, bulk};
-use crate::error::{Answer, error};
+use super::arguments::{ExpiryFormat, SetOptions, parse_integer, wrong_arity_error};
+use super::{Args, KeyCommandReply, KeyCommandResult, bulk_or_nil};
+use crate::error::{CommandResult, error};
 use crate::keyspace::Transaction;
 use crate::protocol::Reply;
 
-pub(super) const OVERFLOW: &str = "ERR increment or decrement would overflow";
+pub(super) const OVERFLOW_ERROR: &str = "ERR increment or decrement would overflow";
 
-pub(super) fn get<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
-    Ok(keys.key(args[1]).string()?.into())
+pub(super) fn get<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> KeyCommandResult<'t> {
+    Ok(keys.key(args[1]).as_string()?.into())
 }
 
-pub(super) fn set<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
-    let options = Options::parse(&args[3..], true)?;
+pub(super) fn set<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> KeyCommandResult<'t> {
+    let options = SetOptions::parse(&args[3..], true)?;
     let expiry_ms = options.expiry_ms(keys.now_ms(), "set")?;
     let key = keys.key(args[1]);
-    let old = options.returns_old.then(|| key.string().map(bulk)).transpose()?;
+    let old = options.returns_old_value.then(|| key.as_string().map(bulk_or_nil)).transpose()?;
     if options.must_exist.is_some_and(|must_exist| must_exist != key.exists()) {
         return Ok(old.unwrap_or(Reply::Nil).into());
     }
@@ -30,123 +30,130 @@ pub(super) fn set<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<
     Ok(old.unwrap_or(Reply::OK).into())
 }
 
-fn replace(keys: &mut Transaction<'_>, name: &[u8], value: &[u8], expiry_ms: Option<u64>) -> Answer<()> {
+fn set_with_expiry(
+    keys: &mut Transaction<'_>,
+    name: &[u8],
+    value: &[u8],
+    expiry_ms: Option<u64>,
+) -> CommandResult<()> {
     let key = keys.key(name);
     key.set_string(value.to_vec())?;
     key.set_expiry(expiry_ms);
     Ok(())
 }
 
-pub(super) fn setex<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
-    let expiry_ms = TimeForm::Ex.parse_positive(args[2], keys.now_ms(), "setex")?;
-    replace(keys, args[1], args[3], Some(expiry_ms)).map(|()| Reply::OK.into())
+pub(super) fn setex<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> KeyCommandResult<'t> {
+    let expiry_ms = ExpiryFormat::RelativeSeconds.parse_positive(args[2], keys.now_ms(), "setex")?;
+    set_with_expiry(keys, args[1], args[3], Some(expiry_ms)).map(|()| Reply::OK.into())
 }
 
-pub(super) fn psetex<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
-    let expiry_ms = TimeForm::Px.parse_positive(args[2], keys.now_ms(), "psetex")?;
-    replace(keys, args[1], args[3], Some(expiry_ms)).map(|()| Reply::OK.into())
+pub(super) fn psetex<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> KeyCommandResult<'t> {
+    let expiry_ms = ExpiryFormat::RelativeMillis.parse_positive(args[2], keys.now_ms(), "psetex")?;
+    set_with_expiry(keys, args[1], args[3], Some(expiry_ms)).map(|()| Reply::OK.into())
 }
 
-pub(super) fn setnx<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
+pub(super) fn setnx<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> KeyCommandResult<'t> {
     if keys.key(args[1]).exists() {
         return Ok(false.into());
     }
-    replace(keys, args[1], args[2], None).map(|()| true.into())
+    set_with_expiry(keys, args[1], args[2], None).map(|()| true.into())
 }
 
-pub(super) fn getset<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
-    let old = bulk(keys.key(args[1]).string()?);
-    replace(keys, args[1], args[2], None).map(|()| old.into())
+pub(super) fn getset<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> KeyCommandResult<'t> {
+    let old = bulk_or_nil(keys.key(args[1]).as_string()?);
+    set_with_expiry(keys, args[1], args[2], None).map(|()| old.into())
 }
 
-pub(super) fn getdel<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
+pub(super) fn getdel<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> KeyCommandResult<'t> {
     let key = keys.key(args[1]);
-    let old = bulk(key.string()?);
+    let old = bulk_or_nil(key.as_string()?);
     key.delete();
     Ok(old.into())
 }
 
-pub(super) fn getex<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
-    let options = Options::parse(&args[2..], false)?;
+pub(super) fn getex<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> KeyCommandResult<'t> {
+    let options = SetOptions::parse(&args[2..], false)?;
     let now_ms = keys.now_ms();
     let key = keys.key(args[1]);
-    let Some(value) = key.string()? else { return Ok(Reply::Nil.into()) };
-    let value = bulk(Some(value));
+    let Some(value) = key.as_string()? else { return Ok(Reply::Nil.into()) };
+    let value = bulk_or_nil(Some(value));
     match options.expiry_ms(now_ms, "getex")? {
         Some(at_ms) if at_ms <= now_ms => drop(key.delete()),
         Some(at_ms) => key.set_expiry(Some(at_ms)),
-        None if options.has_ttl_flag && key.ends_at_ms().is_some() => key.set_expiry(None),
+        None if options.has_ttl_flag && key.effective_expiry_ms().is_some() => key.set_expiry(None),
         None => {}
     }
     Ok(value.into())
 }
 
-pub(super) fn mget<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
+pub(super) fn mget<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> KeyCommandResult<'t> {
     let mut values = Vec::with_capacity(args.len() - 1);
     for name in &args[1..] {
         // `MGET` returns nil for a key of another type, instead of an error.
-        let value = bulk(keys.key(name).string().unwrap_or(None));
-        keys.charge(value.bytes())?;
+        let value = bulk_or_nil(keys.key(name).as_string().unwrap_or(None));
+        keys.charge_reply(value.memory_bytes())?;
         values.push(value);
     }
     Ok(Reply::Array(values).into())
 }
 
-fn set_all(keys: &mut Transaction<'_>, pairs: &[[&[u8]; 2]]) -> Answer<()> {
+fn set_multiple(keys: &mut Transaction<'_>, pairs: &[[&[u8]; 2]]) -> CommandResult<()> {
     // Check all sizes first, so that a failed command changes no key.
-    pairs.iter().try_for_each(|[name, value]| keys.key(name).check_string(value.len()))?;
-    pairs.iter().try_for_each(|[name, value]| replace(keys, name, value, None))
+    pairs.iter().try_for_each(|[name, value]| keys.key(name).check_string_size(value.len()))?;
+    pairs.iter().try_for_each(|[name, value]| set_with_expiry(keys, name, value, None))
 }
 
-pub(super) fn mset<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
-    let (pairs, []) = args[1..].as_chunks() else { return wrong_count("mset") };
-    set_all(keys, pairs).map(|()| Reply::OK.into())
+pub(super) fn mset<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> KeyCommandResult<'t> {
+    let (pairs, []) = args[1..].as_chunks() else { return wrong_arity_error("mset") };
+    set_multiple(keys, pairs).map(|()| Reply::OK.into())
 }
 
-pub(super) fn msetnx<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
-    let (pairs, []) = args[1..].as_chunks() else { return wrong_count("msetnx") };
+pub(super) fn msetnx<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> KeyCommandResult<'t> {
+    let (pairs, []) = args[1..].as_chunks() else { return wrong_arity_error("msetnx") };
     if pairs.iter().any(|[name, _]| keys.key(name).exists()) {
         return Ok(false.into());
     }
-    set_all(keys, pairs).map(|()| true.into())
+    set_multiple(keys, pairs).map(|()| true.into())
 }
 
-pub(super) fn strlen<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
-    Ok(keys.key(args[1]).string()?.map_or(0, <[u8]>::len).into())
+pub(super) fn strlen<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> KeyCommandResult<'t> {
+    Ok(keys.key(args[1]).as_string()?.map_or(0, <[u8]>::len).into())
 }
 
-pub(super) fn append<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
+pub(super) fn append<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> KeyCommandResult<'t> {
     let key = keys.key(args[1]);
-    let value = [key.string()?.unwrap_or_default(), args[2]].concat();
+    let value = [key.as_string()?.unwrap_or_default(), args[2]].concat();
     let length = value.len();
     key.set_string(value).map(|()| length.into())
 }
 
-pub(super) fn getrange<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
-    let first = integer(args[2])?;
-    let last = integer(args[3])?;
-    let value = keys.key(args[1]).string()?.unwrap_or_default();
+pub(super) fn getrange<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> KeyCommandResult<'t> {
+    let first = parse_integer(args[2])?;
+    let last = parse_integer(args[3])?;
+    let value = keys.key(args[1]).as_string()?.unwrap_or_default();
     if first < 0 && last < 0 && first > last {
-        return Ok(Output::Value(&[]));
+        return Ok(KeyCommandReply::BorrowedBulk(&[]));
     }
     // A negative index counts from the end.
-    let place = |index: i64| {
+    let resolve_index = |index: i64| {
         let distance = usize::try_from(index.unsigned_abs()).unwrap_or(usize::MAX);
         if index < 0 { value.len().saturating_sub(distance) } else { distance }
     };
-    let end = place(last).saturating_add(1).min(value.len());
-    Ok(Output::Value(value.get(place(first)..end).unwrap_or_default()))
+    let end = resolve_index(last).saturating_add(1).min(value.len());
+    Ok(KeyCommandReply::BorrowedBulk(value.get(resolve_index(first)..end).unwrap_or_default()))
 }
 
-pub(super) fn setrange<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
-    let Ok(offset) = usize::try_from(integer(args[2])?) else { return error("ERR offset is out of range") };
+pub(super) fn setrange<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> KeyCommandResult<'t> {
+    let Ok(offset) = usize::try_from(parse_integer(args[2])?) else {
+        return error("ERR offset is out of range");
+    };
     let key = keys.key(args[1]);
-    let old = key.string()?.unwrap_or_default();
+    let old = key.as_string()?.unwrap_or_default();
     if args[3].is_empty() {
         return Ok(old.len().into());
     }
     let end = offset.saturating_add(args[3].len());
-    key.check_string(end)?;
+    key.check_string_size(end)?;
     let mut value = old.to_vec();
     value.resize(end.max(value.len()), 0);
     value[offset..end].copy_from_slice(args[3]);
@@ -154,26 +161,28 @@ pub(super) fn setrange<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Out
     key.set_string(value).map(|()| length.into())
 }
 
-fn add<'t>(keys: &mut Transaction<'_>, name: &[u8], amount: i64) -> Outcome<'t> {
+fn increment_by<'t>(keys: &mut Transaction<'_>, name: &[u8], amount: i64) -> KeyCommandResult<'t> {
     let key = keys.key(name);
-    let old = key.string()?.map_or(Ok(0), integer)?;
-    let Some(sum) = old.checked_add(amount) else { return error(OVERFLOW) };
+    let old = key.as_string()?.map_or(Ok(0), parse_integer)?;
+    let Some(sum) = old.checked_add(amount) else { return error(OVERFLOW_ERROR) };
     key.set_string(sum.to_string().into_bytes()).map(|()| Reply::Integer(sum).into())
 }
 
-pub(super) fn incr<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
-    add(keys, args[1], 1)
+pub(super) fn incr<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> KeyCommandResult<'t> {
+    increment_by(keys, args[1], 1)
 }
 
-pub(super) fn decr<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
-    add(keys, args[1], -1)
+pub(super) fn decr<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> KeyCommandResult<'t> {
+    increment_by(keys, args[1], -1)
 }
 
-pub(super) fn incrby<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
-    add(keys, args[1], integer(args[2])?)
+pub(super) fn incrby<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> KeyCommandResult<'t> {
+    increment_by(keys, args[1], parse_integer(args[2])?)
 }
 
-pub(super) fn decrby<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
-    let Some(amount) = integer(args[2])?.checked_neg() else { return error("ERR decrement would overflow") };
-    add(keys, args[1], amount)
+pub(super) fn decrby<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> KeyCommandResult<'t> {
+    let Some(amount) = parse_integer(args[2])?.checked_neg() else {
+        return error("ERR decrement would overflow");
+    };
+    increment_by(keys, args[1], amount)
 }

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use sojourn_base::transport::Slot;
-use sojourn_service::access::{Caller, Counted, LoginSource};
+use sojourn_base::transport::ConnectionSlot;
+use sojourn_service::access::{Caller, ConcurrencyGuard, LoginSource};
 use tokio_util::sync::CancellationToken;
 
 use super::Connection;
-use crate::client::Client;
-use crate::error::{Answer, TOO_MANY_CLIENTS, error};
+use crate::client::ClientContext;
+use crate::error::{CommandResult, TOO_MANY_CLIENTS_ERROR, error};
 use crate::protocol::Reply;
 
 /// The user name for a client that does not specify one.
@@ -20,20 +20,23 @@ pub(super) const LOGIN_TIMEOUT: Duration = Duration::from_secs(30);
 /// The user whose connection limit and password apply to a connection. This state survives `RESET`, so that a
 /// client cannot use `RESET` to evade the limit.
 #[derive(Default)]
-pub(super) struct Login {
+pub(super) struct LoginState {
     user: String,
-    _counted: Option<Counted>,
+    _connection_guard: Option<ConcurrencyGuard>,
     pub(super) password_changed: CancellationToken,
 }
 
 /// Completes if the connection is evicted or times out before its first login. Never completes after a login.
-pub(super) async fn expulsion(anonymous: Option<Slot>, has_logged_in: CancellationToken) {
-    if let Some(slot) = anonymous {
+pub(super) async fn wait_for_unauthenticated_eviction(
+    unauthenticated_slot: Option<ConnectionSlot>,
+    first_login: CancellationToken,
+) {
+    if let Some(slot) = unauthenticated_slot {
         tokio::select! {
             // Check the login first. An authenticated connection may be in the middle of a commit, and must
             // not be interrupted.
             biased;
-            () = has_logged_in.cancelled() => {}
+            () = first_login.cancelled() => {}
             _ = tokio::time::timeout(LOGIN_TIMEOUT, slot.evicted.cancelled()) => return,
         }
     }
@@ -42,52 +45,54 @@ pub(super) async fn expulsion(anonymous: Option<Slot>, has_logged_in: Cancellati
 
 impl Connection {
     /// Returns whether the client has authenticated, or no passwords are configured.
-    pub(crate) fn is_admitted(&self) -> bool {
-        self.is_logged_in || self.client.shared.passwords.is_empty()
+    pub(crate) fn is_authenticated(&self) -> bool {
+        self.has_authenticated || self.client.shared.passwords.is_empty()
     }
 
     /// Authenticates the connection. A user who has no individual password must present the common password,
     /// and gets the grants of `default`.
-    pub(crate) async fn log_in(&mut self, user: &[u8], password: &[u8]) -> Answer {
+    pub(crate) async fn log_in(&mut self, user: &[u8], password: &[u8]) -> CommandResult {
         let shared = self.client.shared.clone();
         if shared.passwords.is_empty() {
             return error(
                 "ERR AUTH <password> called without any password configured for the default user. Are you sure your configuration is correct?",
             );
         }
-        let own = str::from_utf8(user).ok().filter(|user| !user.is_empty() && shared.passwords.has(user));
-        let user = own.unwrap_or(DEFAULT_USER);
-        let access = shared.keys.access();
-        let check = || shared.passwords.check(own.unwrap_or_default(), password);
-        let Some(password_changed) = access.log_in(LoginSource::new("AUTH", &self.peer, user), check).await
+        let configured_user =
+            str::from_utf8(user).ok().filter(|user| !user.is_empty() && shared.passwords.has_user(user));
+        let user = configured_user.unwrap_or(DEFAULT_USER);
+        let access = shared.key_service.access();
+        let check = || shared.passwords.verify(configured_user.unwrap_or_default(), password);
+        let Some(password_changed) =
+            access.log_in(LoginSource::new("AUTH", &self.peer_address, user), check).await
         else {
             return error("WRONGPASS invalid username-password pair or user is disabled.");
         };
         let caller = access.client(user);
-        self.count_against(&caller)?;
+        self.enforce_user_connection_limit(&caller)?;
         self.login.password_changed = password_changed;
         if let Some(subscriber) = &self.subscriber {
             subscriber.set_caller(caller.clone());
         }
-        self.client = Arc::new(Client { caller, ..Client::clone(&self.client) });
-        self.is_logged_in = true;
-        self.has_logged_in.cancel();
+        self.client = Arc::new(ClientContext { caller, ..ClientContext::clone(&self.client) });
+        self.has_authenticated = true;
+        self.first_login.cancel();
         Ok(Reply::OK)
     }
 
     /// Counts the connection against the connection limit of `caller`. If the limit is reached, fails and
     /// marks the connection as closing.
-    pub(super) fn count_against(&mut self, caller: &Caller) -> Answer<()> {
+    pub(super) fn enforce_user_connection_limit(&mut self, caller: &Caller) -> CommandResult<()> {
         let user = caller.name().unwrap_or_default();
         if self.login.user == user {
             return Ok(());
         }
-        let Ok(counted) = caller.connect() else {
-            self.is_over = true;
+        let Ok(guard) = caller.acquire_redis_connection() else {
+            self.is_closing = true;
             self.client.shared.report_rejection(user);
-            return error(TOO_MANY_CLIENTS);
+            return error(TOO_MANY_CLIENTS_ERROR);
         };
-        self.login = Login { user: user.to_owned(), _counted: counted, ..Login::default() };
+        self.login = LoginState { user: user.to_owned(), _connection_guard: guard, ..LoginState::default() };
         Ok(())
     }
 }

@@ -7,48 +7,48 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use smallvec::SmallVec;
 use sojourn_model::session::Key;
-use sojourn_service::service::keys::{Keys, Unacknowledged};
+use sojourn_service::service::keys::{KeyService, UnacknowledgedWrites};
 
 /// The maximum number of segments that one connection's pipeline can queue.
-const PARTS_MAX: usize = 512;
+const SEGMENTS_MAX: usize = 512;
 /// The size limit of the queued segments, in bytes. No new command starts while the limit is exceeded.
-const BYTES_MAX: usize = 4 << 20;
+const SEGMENT_BYTES_MAX: usize = 4 << 20;
 /// The number of buffered reply bytes at which the connection sends them before it starts more commands.
-const SEND_BYTES: usize = 64 << 10;
+const SEND_THRESHOLD_BYTES: usize = 64 << 10;
 
 /// The encoded replies of one or more commands. `None` means that their writes may be lost, so the connection
 /// must close instead of reporting success.
-type Replies = Option<Vec<u8>>;
+type EncodedReplies = Option<Vec<u8>>;
 
 /// The keys that an in-flight command uses, and whether it writes them.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Footprint {
+pub(super) struct KeyUsage {
     pub(super) keys: SmallVec<[Key; 1]>,
     pub(super) writes: bool,
 }
 
-impl Footprint {
+impl KeyUsage {
     /// Returns whether this command must finish before a command on `keys` can start: they share a key, and
     /// at least one of them writes. `keys` must be sorted.
-    fn precedes(&self, keys: &[Key], writes: bool) -> bool {
+    fn conflicts_with(&self, keys: &[Key], writes: bool) -> bool {
         (self.writes || writes) && self.keys.iter().any(|key| keys.binary_search(key).is_ok())
     }
 }
 
 /// A queued run of consecutive replies, which may still be waiting for a command or for a write
 /// acknowledgment.
-struct Part {
+struct ReplySegment {
     /// `Ok` once the replies are available, or `Err` with the future that produces them.
-    replies: Result<Replies, BoxFuture<'static, Replies>>,
-    footprint: Footprint,
+    replies: Result<EncodedReplies, BoxFuture<'static, EncodedReplies>>,
+    key_usage: KeyUsage,
     bytes: usize,
 }
 
-impl Part {
-    async fn finish(&mut self) {
+impl ReplySegment {
+    async fn wait_until_complete(&mut self) {
         if let Err(pending) = &mut self.replies {
             self.replies = Ok(pending.await);
-            self.footprint = Footprint::default();
+            self.key_usage = KeyUsage::default();
         }
     }
 }
@@ -58,60 +58,65 @@ impl Part {
 #[derive(Default)]
 pub(super) struct Pipeline {
     /// The encoded replies that can be sent now.
-    ready: Vec<u8>,
-    parts: VecDeque<Part>,
-    parts_bytes: usize,
+    ready_replies: Vec<u8>,
+    segments: VecDeque<ReplySegment>,
+    segment_bytes: usize,
     /// The replies of the most recent commands. They must not be sent until the writes in
     /// `unacknowledged_writes` are acknowledged.
-    pub(super) tail: Vec<u8>,
-    pub(super) unacknowledged: Unacknowledged,
+    pub(super) newest_replies: Vec<u8>,
+    pub(super) unacknowledged_writes: UnacknowledgedWrites,
 }
 
 impl Pipeline {
     /// Returns whether another command may start before the buffered replies are sent.
-    pub(super) fn has_room(&self) -> bool {
-        self.ready.len() + self.tail.len() < SEND_BYTES
-            && self.parts.len() < PARTS_MAX
-            && self.parts_bytes < BYTES_MAX
+    pub(super) fn has_capacity(&self) -> bool {
+        self.ready_replies.len() + self.newest_replies.len() < SEND_THRESHOLD_BYTES
+            && self.segments.len() < SEGMENTS_MAX
+            && self.segment_bytes < SEGMENT_BYTES_MAX
     }
 
     /// Returns the memory that the buffered replies and the waiting commands use, in bytes.
-    pub(super) fn bytes(&self) -> usize {
-        let of_part =
-            |part: &Part| part.replies.as_ref().ok().and_then(Option::as_ref).map_or(part.bytes, Vec::len);
-        self.ready.len() + self.tail.len() + self.parts.iter().map(of_part).sum::<usize>()
+    pub(super) fn memory_bytes(&self) -> usize {
+        let segment_size = |segment: &ReplySegment| {
+            segment.replies.as_ref().ok().and_then(Option::as_ref).map_or(segment.bytes, Vec::len)
+        };
+        self.ready_replies.len()
+            + self.newest_replies.len()
+            + self.segments.iter().map(segment_size).sum::<usize>()
     }
 
-    pub(super) fn is_waiting(&self) -> bool {
-        !self.parts.is_empty()
+    pub(super) fn has_queued_segments(&self) -> bool {
+        !self.segments.is_empty()
     }
 
     #[inline]
-    pub(super) fn conflicts(&self, keys: &[Key], writes: bool) -> bool {
-        self.parts.iter().any(|part| part.footprint.precedes(keys, writes))
+    pub(super) fn has_conflict(&self, keys: &[Key], writes: bool) -> bool {
+        self.segments.iter().any(|segment| segment.key_usage.conflicts_with(keys, writes))
     }
 
     /// Moves `newest_replies` into the queue, so that later replies are ordered after them. If they depend on
     /// unacknowledged writes, they are held back until the acknowledgment.
-    pub(super) fn seal(&mut self, service: &Arc<Keys>) {
-        if self.tail.is_empty() {
+    pub(super) fn enqueue_newest_replies(&mut self, service: &Arc<KeyService>) {
+        if self.newest_replies.is_empty() {
             return;
         }
-        let replies = std::mem::take(&mut self.tail);
+        let replies = std::mem::take(&mut self.newest_replies);
         let bytes = replies.len();
-        if self.unacknowledged.is_empty() {
-            match self.parts.is_empty() {
-                true => self.make_ready(replies),
-                false => {
-                    self.push(Part { replies: Ok(Some(replies)), footprint: Footprint::default(), bytes })
-                }
+        if self.unacknowledged_writes.is_empty() {
+            match self.segments.is_empty() {
+                true => self.append_ready(replies),
+                false => self.push_segment(ReplySegment {
+                    replies: Ok(Some(replies)),
+                    key_usage: KeyUsage::default(),
+                    bytes,
+                }),
             }
             return;
         }
-        let unacknowledged = std::mem::take(&mut self.unacknowledged);
+        let unacknowledged = std::mem::take(&mut self.unacknowledged_writes);
         let service = service.clone();
         let acknowledge = async move {
-            let acknowledged = service.acknowledge(unacknowledged).await;
+            let acknowledged = service.wait_until_acknowledged(unacknowledged).await;
             let log = |failure: sojourn_base::status::Failure| {
                 sojourn_base::warn!(
                     reason = failure.reason().as_str(),
@@ -122,73 +127,78 @@ impl Pipeline {
         };
         // The writes are already applied, so later commands on their keys need not wait. The write flag only
         // makes `wait_for_earlier_commands` wait for the acknowledgment.
-        let footprint = Footprint { keys: SmallVec::new(), writes: true };
-        self.push(Part { replies: Err(Box::pin(acknowledge)), footprint, bytes });
+        let key_usage = KeyUsage { keys: SmallVec::new(), writes: true };
+        self.push_segment(ReplySegment { replies: Err(Box::pin(acknowledge)), key_usage, bytes });
     }
 
     /// Queues the pending reply of a command that runs in another task. `bytes` is the size of the command's
     /// arguments.
-    pub(super) fn start(
+    pub(super) fn enqueue_pending_reply(
         &mut self,
-        service: &Arc<Keys>,
-        footprint: Footprint,
+        service: &Arc<KeyService>,
+        key_usage: KeyUsage,
         bytes: usize,
-        reply: BoxFuture<'static, Replies>,
+        reply: BoxFuture<'static, EncodedReplies>,
     ) {
-        self.seal(service);
-        self.push(Part { replies: Err(reply), footprint, bytes });
+        self.enqueue_newest_replies(service);
+        self.push_segment(ReplySegment { replies: Err(reply), key_usage, bytes });
     }
 
-    fn push(&mut self, part: Part) {
-        self.parts_bytes += part.bytes;
-        self.parts.push_back(part);
+    fn push_segment(&mut self, segment: ReplySegment) {
+        self.segment_bytes += segment.bytes;
+        self.segments.push_back(segment);
     }
 
     /// Waits for the in-flight commands that conflict with a command on `keys`. `keys` must be sorted.
-    pub(super) async fn finish_conflicts(&mut self, keys: &[Key], writes: bool) {
-        for part in self.parts.iter_mut().filter(|part| part.footprint.precedes(keys, writes)) {
-            part.finish().await;
+    pub(super) async fn wait_for_conflicts(&mut self, keys: &[Key], writes: bool) {
+        for segment in
+            self.segments.iter_mut().filter(|segment| segment.key_usage.conflicts_with(keys, writes))
+        {
+            segment.wait_until_complete().await;
         }
     }
 
     /// Waits until all earlier writes are acknowledged. If `include_reads` is true, also waits for all
     /// earlier reads.
-    pub(super) async fn finish_earlier(&mut self, service: &Arc<Keys>, reads_too: bool) {
-        self.seal(service);
-        for part in self.parts.iter_mut().filter(|part| part.footprint.writes || reads_too) {
-            part.finish().await;
+    pub(super) async fn wait_for_earlier_commands(&mut self, service: &Arc<KeyService>, include_reads: bool) {
+        self.enqueue_newest_replies(service);
+        for segment in self.segments.iter_mut().filter(|segment| segment.key_usage.writes || include_reads) {
+            segment.wait_until_complete().await;
         }
     }
 
     /// Waits for the oldest segment, and then moves the completed segments at the front of the queue to
     /// `ready_replies`. Returns `false` if the connection must close. This method is cancel-safe.
     pub(super) async fn advance(&mut self) -> bool {
-        let Some(oldest) = self.parts.front_mut() else { return std::future::pending().await };
-        oldest.finish().await;
-        while let Some(part) = self.parts.front_mut().filter(|_| self.ready.len() < SEND_BYTES) {
-            if futures::poll!(std::pin::pin!(part.finish())).is_pending() {
+        let Some(oldest) = self.segments.front_mut() else { return std::future::pending().await };
+        oldest.wait_until_complete().await;
+        while let Some(segment) =
+            self.segments.front_mut().filter(|_| self.ready_replies.len() < SEND_THRESHOLD_BYTES)
+        {
+            if futures::poll!(std::pin::pin!(segment.wait_until_complete())).is_pending() {
                 break;
             }
-            let Some(Part { replies: Ok(Some(replies)), bytes, .. }) = self.parts.pop_front() else {
+            let Some(ReplySegment { replies: Ok(Some(replies)), bytes, .. }) = self.segments.pop_front()
+            else {
                 // Drop all later replies, because the client would match them to the wrong commands.
-                *self = Self { ready: self.take_ready(), ..Self::default() };
+                *self = Self { ready_replies: self.take_ready(), ..Self::default() };
                 return false;
             };
-            self.parts_bytes -= bytes;
-            self.make_ready(replies);
+            self.segment_bytes -= bytes;
+            self.append_ready(replies);
         }
         true
     }
 
-    fn make_ready(&mut self, replies: Vec<u8>) {
-        if self.ready.is_empty() {
-            self.ready = replies;
+    fn append_ready(&mut self, replies: Vec<u8>) {
+        if self.ready_replies.is_empty() {
+            self.ready_replies = replies;
         } else {
-            self.ready.extend(replies);
+            self.ready_replies.extend(replies);
         }
     }
 
     pub(super) fn take_ready(&mut self) -> Vec<u8> {
-        std::mem::take(&mut self.ready)
+        std::mem::take(&mut self.ready_replies)
     }
 }

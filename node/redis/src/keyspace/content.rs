@@ -19,76 +19,84 @@ use std::collections::{BTreeMap, BTreeSet};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
-use sojourn_model::session::view::Entry;
+use sojourn_model::session::view::ContentEntry;
 use sojourn_model::session::{DecodeError, Name, SessionView, Value, ValueKind};
-use sojourn_service::service::keys::{KEY, MEMBERS, SET, VALUE};
+use sojourn_service::service::keys::{
+    KEY_NAME_ATTRIBUTE, MEMBER_ORDER_ATTRIBUTE, SET_FIELD, VALUE_ATTRIBUTE,
+};
 
-use super::json::{in_order, join, split};
+use super::json::{join_object, split_object, take_in_order};
 
 /// The attribute names that are reserved for internal use. JSON members and hash fields are never stored
 /// under these names.
-const RESERVED: [&str; 3] = [VALUE, MEMBERS, KEY];
+const RESERVED_ATTRIBUTES: [&str; 3] = [VALUE_ATTRIBUTE, MEMBER_ORDER_ATTRIBUTE, KEY_NAME_ATTRIBUTE];
 /// The attribute name prefix for a hash field whose name is empty, reserved or not UTF-8. The field name
 /// follows in base64url.
-const ESCAPED: &str = "redis.field:";
+const ESCAPED_FIELD_PREFIX: &str = "redis.field:";
 /// The maximum number of members for which a JSON object is split into attributes. A larger object is stored
 /// as one string.
 const JSON_MEMBERS_MAX: usize = 200;
 
-pub(crate) type Fields<'r> = BTreeMap<Cow<'r, [u8]>, Cow<'r, [u8]>>;
-pub(crate) type Members = BTreeSet<Bytes>;
+pub(crate) type HashFields<'r> = BTreeMap<Cow<'r, [u8]>, Cow<'r, [u8]>>;
+pub(crate) type SetMembers = BTreeSet<Bytes>;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Content<'r> {
     String(Cow<'r, [u8]>),
     /// A hash with at least one field.
-    Hash(Fields<'r>),
+    Hash(HashFields<'r>),
     /// A set with at least one member.
-    Set(Members),
+    Set(SetMembers),
 }
 
 /// Describes how a record stores a key's content and name.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Layout {
-    pub(super) has_name: bool,
+pub(super) struct RecordLayout {
+    pub(super) has_key_name: bool,
     /// Whether the record stores a split JSON object, or content of several types. A write must then be
     /// diffed against the whole record.
-    pub(super) is_mixed: bool,
+    pub(super) needs_full_diff: bool,
 }
 
 impl<'r> Content<'r> {
     /// Decodes a key's content and layout from its record. The content is `None` if the last field or member
     /// was removed.
     #[inline]
-    pub(super) fn read(view: &mut SessionView<'r>) -> Result<(Option<Self>, Layout), DecodeError> {
-        let mut layout = Layout::default();
-        let mut whole = None;
+    pub(super) fn from_record(
+        view: &mut SessionView<'r>,
+    ) -> Result<(Option<Self>, RecordLayout), DecodeError> {
+        let mut layout = RecordLayout::default();
+        let mut string_value = None;
         let mut order = None;
         let mut attributes = Vec::new();
         let mut members = Vec::new();
-        view.entries(&[""; 0], |entry| match entry {
-            Entry::Attribute(VALUE, value) => whole = Some(value.bytes),
-            Entry::Attribute(KEY, _) => layout.has_name = true,
-            Entry::Attribute(MEMBERS, value) => order = Some(value.bytes),
-            Entry::Attribute(name, value) => attributes.push((name, value.kind, value.bytes)),
-            Entry::Set(SET, present) => members = present,
-            Entry::Set(..) | Entry::Counter(..) => {}
+        view.for_each_entry(&[""; 0], |entry| match entry {
+            ContentEntry::Attribute(VALUE_ATTRIBUTE, value) => string_value = Some(value.bytes),
+            ContentEntry::Attribute(KEY_NAME_ATTRIBUTE, _) => layout.has_key_name = true,
+            ContentEntry::Attribute(MEMBER_ORDER_ATTRIBUTE, value) => order = Some(value.bytes),
+            ContentEntry::Attribute(name, value) => attributes.push((name, value.kind, value.bytes)),
+            ContentEntry::Set(SET_FIELD, present) => members = present,
+            ContentEntry::Set(..) | ContentEntry::Counter(..) => {}
         })?;
-        let types = [whole.is_some(), !members.is_empty(), !attributes.is_empty()];
-        layout.is_mixed = order.is_some() || types.into_iter().filter(|is_there| *is_there).count() > 1;
-        let content = match (whole, order) {
-            (Some(whole), _) => Some(Self::String(whole.into())),
+        let types = [string_value.is_some(), !members.is_empty(), !attributes.is_empty()];
+        layout.needs_full_diff =
+            order.is_some() || types.into_iter().filter(|is_present| *is_present).count() > 1;
+        let content = match (string_value, order) {
+            (Some(string_value), _) => Some(Self::String(string_value.into())),
             (None, Some(order)) => {
                 // List the members in the last written order first, followed by members that were added
                 // concurrently.
                 let json = attributes.into_iter().filter(|(_, kind, _)| *kind == ValueKind::Json);
                 let mut others = json.map(|(name, _, value)| (name, value)).collect();
-                let ordered = in_order(str::from_utf8(order).unwrap_or_default(), &mut others);
-                Some(Self::String(join(ordered.iter().chain(&others).copied()).into()))
+                let ordered = take_in_order(str::from_utf8(order).unwrap_or_default(), &mut others);
+                Some(Self::String(join_object(ordered.iter().chain(&others).copied()).into()))
             }
             _ if !members.is_empty() => Some(Self::Set(members.into_iter().collect())),
             _ if !attributes.is_empty() => Some(Self::Hash(
-                attributes.into_iter().map(|(name, _, value)| (field_of(name), value.into())).collect(),
+                attributes
+                    .into_iter()
+                    .map(|(name, _, value)| (attribute_name_to_field(name), value.into()))
+                    .collect(),
             )),
             _ => None,
         };
@@ -105,10 +113,12 @@ impl<'r> Content<'r> {
     }
 
     /// Returns the size that counts against the key size limit, in bytes.
-    pub(super) fn bytes(&self) -> usize {
+    pub(super) fn size_bytes(&self) -> usize {
         match self {
             Self::String(value) => value.len(),
-            Self::Hash(fields) => fields.iter().map(|(field, value)| field_bytes(field) + value.len()).sum(),
+            Self::Hash(fields) => {
+                fields.iter().map(|(field, value)| attribute_name_len(field) + value.len()).sum()
+            }
             Self::Set(members) => members.iter().map(Bytes::len).sum(),
         }
     }
@@ -128,10 +138,15 @@ impl<'r> Content<'r> {
         match self {
             Self::String(value) => {
                 merges_json.then(|| json_attributes(&value)).flatten().unwrap_or_else(|| {
-                    vec![(VALUE.into(), Value { kind: ValueKind::Data, bytes: value.into_owned().into() })]
+                    vec![(
+                        VALUE_ATTRIBUTE.into(),
+                        Value { kind: ValueKind::Data, bytes: value.into_owned().into() },
+                    )]
                 })
             }
-            Self::Hash(fields) => fields.iter().map(|(field, value)| attribute(field, value)).collect(),
+            Self::Hash(fields) => {
+                fields.iter().map(|(field, value)| field_to_attribute(field, value)).collect()
+            }
             Self::Set(_) => Vec::new(),
         }
     }
@@ -140,11 +155,11 @@ impl<'r> Content<'r> {
 /// Splits a JSON object into one attribute per member, plus one for the member order. Returns `None` if the
 /// value is not an object or cannot be stored this way.
 fn json_attributes(value: &[u8]) -> Option<Vec<(Name, Value)>> {
-    let members = split(value)?;
-    let is_name = |name: &str| !name.is_empty() && !RESERVED.contains(&name);
+    let members = split_object(value)?;
+    let is_valid_name = |name: &str| !name.is_empty() && !RESERVED_ATTRIBUTES.contains(&name);
     let by_name = members
-        .by_name()
-        .filter(|all| all.len() <= JSON_MEMBERS_MAX && all.keys().all(|name| is_name(name)))?;
+        .to_map()
+        .filter(|all| all.len() <= JSON_MEMBERS_MAX && all.keys().all(|name| is_valid_name(name)))?;
     let json = |text: String| Value { kind: ValueKind::Json, bytes: text.into() };
     let order = serde_json::Value::from_iter(members.0.iter().map(|(name, _)| &**name)).to_string();
     // The order attribute stores all names a second time. Limit its size, so that the record stays within its
@@ -153,33 +168,36 @@ fn json_attributes(value: &[u8]) -> Option<Vec<(Name, Value)>> {
         return None;
     }
     let attributes = by_name.into_iter().map(|(name, value)| (name.into(), json(value.to_owned())));
-    Some(attributes.chain([(MEMBERS.into(), json(order))]).collect())
+    Some(attributes.chain([(MEMBER_ORDER_ATTRIBUTE.into(), json(order))]).collect())
 }
 
 /// Converts a hash field to an attribute. A UTF-8 value is stored as text, so that gRPC clients read it as
 /// text.
-pub(super) fn attribute(field: &[u8], value: &[u8]) -> (Name, Value) {
+pub(super) fn field_to_attribute(field: &[u8], value: &[u8]) -> (Name, Value) {
     let kind = if str::from_utf8(value).is_ok() { ValueKind::Text } else { ValueKind::Data };
-    (name_of(field), Value { kind, bytes: Bytes::copy_from_slice(value) })
+    (field_to_attribute_name(field), Value { kind, bytes: Bytes::copy_from_slice(value) })
 }
 
 /// Returns the hash field's name if it can be used as an attribute name without escaping.
-fn plain_name(field: &[u8]) -> Option<&str> {
-    str::from_utf8(field)
-        .ok()
-        .filter(|name| !name.is_empty() && !RESERVED.contains(name) && !name.starts_with(ESCAPED))
+fn unescaped_attribute_name(field: &[u8]) -> Option<&str> {
+    str::from_utf8(field).ok().filter(|name| {
+        !name.is_empty() && !RESERVED_ATTRIBUTES.contains(name) && !name.starts_with(ESCAPED_FIELD_PREFIX)
+    })
 }
 
-pub(super) fn name_of(field: &[u8]) -> Name {
-    plain_name(field).map_or_else(|| format!("{ESCAPED}{}", URL_SAFE_NO_PAD.encode(field)).into(), Name::from)
+pub(super) fn field_to_attribute_name(field: &[u8]) -> Name {
+    unescaped_attribute_name(field)
+        .map_or_else(|| format!("{ESCAPED_FIELD_PREFIX}{}", URL_SAFE_NO_PAD.encode(field)).into(), Name::from)
 }
 
 /// Returns the length of a hash field's attribute name after escaping, in bytes.
-pub(super) fn field_bytes(field: &[u8]) -> usize {
-    plain_name(field).map_or(ESCAPED.len() + (4 * field.len()).div_ceil(3), str::len)
+pub(super) fn attribute_name_len(field: &[u8]) -> usize {
+    unescaped_attribute_name(field)
+        .map_or(ESCAPED_FIELD_PREFIX.len() + (4 * field.len()).div_ceil(3), str::len)
 }
 
-fn field_of(name: &str) -> Cow<'_, [u8]> {
-    let escaped = name.strip_prefix(ESCAPED).and_then(|encoded| URL_SAFE_NO_PAD.decode(encoded).ok());
+fn attribute_name_to_field(name: &str) -> Cow<'_, [u8]> {
+    let escaped =
+        name.strip_prefix(ESCAPED_FIELD_PREFIX).and_then(|encoded| URL_SAFE_NO_PAD.decode(encoded).ok());
     escaped.map_or(name.as_bytes().into(), Cow::Owned)
 }

@@ -13,15 +13,15 @@ use serde_json::value::RawValue;
 
 /// The members of a JSON object in their original order. Each value is its original JSON text.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(super) struct Members<'a>(pub(super) Vec<(Cow<'a, str>, &'a str)>);
+pub(super) struct ObjectMembers<'a>(pub(super) Vec<(Cow<'a, str>, &'a str)>);
 
 /// Splits a JSON object into its members. Returns `None` if `text` is not an object, or if [`join_object`]
 /// would not reproduce it byte for byte.
-pub(super) fn split(text: &[u8]) -> Option<Members<'_>> {
+pub(super) fn split_object(text: &[u8]) -> Option<ObjectMembers<'_>> {
     let text = std::str::from_utf8(text).ok()?;
-    let members: Members<'_> = serde_json::from_str(text).ok()?;
+    let members: ObjectMembers<'_> = serde_json::from_str(text).ok()?;
     let pairs = members.0.iter().map(|(name, value)| (&**name, value.as_bytes()));
-    (join(pairs) == text.as_bytes()).then_some(members)
+    (join_object(pairs) == text.as_bytes()).then_some(members)
 }
 
 /// The name of an object member, and its value as JSON text.
@@ -29,12 +29,14 @@ pub(super) type Member<'a> = (&'a str, &'a [u8]);
 
 /// Removes the members that the JSON array `order` names from `members`, and returns them in that order.
 /// `members` must be sorted by name.
-pub(super) fn in_order<'a>(order: &str, members: &mut Vec<Member<'a>>) -> Vec<Member<'a>> {
+pub(super) fn take_in_order<'a>(order: &str, members: &mut Vec<Member<'a>>) -> Vec<Member<'a>> {
     let mut ordered = Vec::with_capacity(members.len());
-    for name in names(order) {
-        let Ok(at) = members.binary_search_by(|(held, _)| held.bytes().cmp(name.bytes())) else { continue };
+    for name in parse_name_array(order) {
+        let Ok(index) = members.binary_search_by(|(candidate, _)| candidate.bytes().cmp(name.bytes())) else {
+            continue;
+        };
         // No JSON value is empty, so an empty one marks a member as taken.
-        let (name, value) = &mut members[at];
+        let (name, value) = &mut members[index];
         if !value.is_empty() {
             ordered.push((*name, std::mem::take(value)));
         }
@@ -44,7 +46,7 @@ pub(super) fn in_order<'a>(order: &str, members: &mut Vec<Member<'a>>) -> Vec<Me
 }
 
 /// Serializes members as a JSON object without whitespace, as `JSON.stringify` does.
-pub(super) fn join<'a>(members: impl Iterator<Item = Member<'a>> + Clone) -> Vec<u8> {
+pub(super) fn join_object<'a>(members: impl Iterator<Item = Member<'a>> + Clone) -> Vec<u8> {
     let bytes: usize = members.clone().map(|(name, value)| name.len() + value.len() + r#""":,"#.len()).sum();
     let mut text = Vec::with_capacity(bytes + 1);
     text.push(b'{');
@@ -80,26 +82,26 @@ pub(super) fn may_be_json(value: &[u8]) -> bool {
 
 /// A member name that borrows from the input unless it contains an escape sequence.
 #[derive(Deserialize)]
-struct Name<'a>(#[serde(borrow)] Cow<'a, str>);
+struct MemberName<'a>(#[serde(borrow)] Cow<'a, str>);
 
 /// Parses a JSON array of strings. Returns an empty list for any other input.
-pub(super) fn names(array: &str) -> Vec<Cow<'_, str>> {
-    let names: Vec<Name<'_>> = serde_json::from_str(array).unwrap_or_default();
+pub(super) fn parse_name_array(array: &str) -> Vec<Cow<'_, str>> {
+    let names: Vec<MemberName<'_>> = serde_json::from_str(array).unwrap_or_default();
     names.into_iter().map(|name| name.0).collect()
 }
 
-impl Members<'_> {
+impl ObjectMembers<'_> {
     /// Returns the members as a map, or `None` if a name occurs twice.
-    pub(super) fn by_name(&self) -> Option<BTreeMap<&str, &str>> {
+    pub(super) fn to_map(&self) -> Option<BTreeMap<&str, &str>> {
         let by_name: BTreeMap<&str, &str> = self.0.iter().map(|(name, value)| (&**name, *value)).collect();
         (by_name.len() == self.0.len()).then_some(by_name)
     }
 }
 
-impl<'de: 'a, 'a> Deserialize<'de> for Members<'a> {
+impl<'de: 'a, 'a> Deserialize<'de> for ObjectMembers<'a> {
     fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct Object;
-        impl<'de> Visitor<'de> for Object {
+        struct ObjectVisitor;
+        impl<'de> Visitor<'de> for ObjectVisitor {
             type Value = Vec<(Cow<'de, str>, &'de str)>;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -108,13 +110,13 @@ impl<'de: 'a, 'a> Deserialize<'de> for Members<'a> {
 
             fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
                 let mut members = Vec::new();
-                while let Some((name, value)) = map.next_entry::<Name<'de>, &'de RawValue>()? {
+                while let Some((name, value)) = map.next_entry::<MemberName<'de>, &'de RawValue>()? {
                     members.push((name.0, value.get()));
                 }
                 Ok(members)
             }
         }
-        deserializer.deserialize_map(Object).map(Members)
+        deserializer.deserialize_map(ObjectVisitor).map(ObjectMembers)
     }
 }
 
@@ -123,35 +125,35 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_split_is_joined_to_the_same_bytes_or_kept_whole() {
+    fn splits_only_objects_that_round_trip_exactly() {
         let express =
             r#"{"cookie":{"originalMaxAge":60000,"expires":"2026-12-21T18:00:00.000Z"},"n":1.50,"ü\"":[]}"#;
-        let members = split(express.as_bytes()).unwrap();
+        let members = split_object(express.as_bytes()).unwrap();
         assert_eq!(members.0.len(), 3);
-        assert_eq!(members.by_name().unwrap()["n"], "1.50");
-        assert_eq!(split(b"{}").unwrap(), Members::default());
-        let whole =
+        assert_eq!(members.to_map().unwrap()["n"], "1.50");
+        assert_eq!(split_object(b"{}").unwrap(), ObjectMembers::default());
+        let unsplittable =
             ["", "1", "[1]", "null", "{\"a\": 1}", "{\"a\":1} ", "{\"a\":1,}", "{\"\\u0061\":1}", "{\"a\":"];
-        for text in whole {
-            assert_eq!(split(text.as_bytes()), None, "{text}");
+        for text in unsplittable {
+            assert_eq!(split_object(text.as_bytes()), None, "{text}");
         }
-        assert!(split(b"{\"a\":\"\xff\"}").is_none());
-        assert!(split(br#"{"a":1,"a":2}"#).unwrap().by_name().is_none());
+        assert!(split_object(b"{\"a\":\"\xff\"}").is_none());
+        assert!(split_object(br#"{"a":1,"a":2}"#).unwrap().to_map().is_none());
     }
 
     #[test]
-    fn a_name_is_written_and_read_as_json_has_it() {
+    fn escapes_and_parses_names_like_serde_json() {
         for name in ('\0'..='\u{ff}').map(|character| format!("a{character}")) {
             assert_eq!(
-                join([(&*name, &b"1"[..])].into_iter()),
+                join_object([(&*name, &b"1"[..])].into_iter()),
                 serde_json::json!({ &name: 1 }).to_string().as_bytes()
             );
-            assert_eq!(names(&serde_json::json!([name]).to_string()), [name]);
+            assert_eq!(parse_name_array(&serde_json::json!([name]).to_string()), [name]);
         }
     }
 
     #[test]
-    fn all_that_is_json_may_be() {
+    fn may_be_json_accepts_every_json_type() {
         for json in ["{}", " [1]", "\t\"a\"", "-1", "0", "\r\n9", "true", "false", "null"] {
             assert!(serde_json::from_str::<serde_json::Value>(json).is_ok() && may_be_json(json.as_bytes()));
         }

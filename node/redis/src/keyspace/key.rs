@@ -10,23 +10,23 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use sojourn_base::status::Failure;
 use sojourn_model::session::Generation;
-use sojourn_service::service::keys::{Context, KeyStatus, Opened};
+use sojourn_service::service::keys::{KeyContext, KeyStatus, KeyView};
 
-use super::content::{Content, Fields, Layout, Members, field_bytes};
-use crate::error::{Answer, WRONG_TYPE, error};
+use super::content::{Content, HashFields, RecordLayout, SetMembers, attribute_name_len};
+use crate::error::{CommandResult, WRONG_TYPE_ERROR, error};
 
-pub(crate) struct Key<'r> {
+pub(crate) struct TransactionKey<'r> {
     pub(super) name: &'r [u8],
-    pub(super) context: &'r Context<'r>,
-    pub(super) stored: Stored<'r>,
+    pub(super) context: &'r KeyContext<'r>,
+    pub(super) stored: StoredState<'r>,
     pub(super) content: Option<Content<'r>>,
     /// The expiry time that the key's TTL sets, in milliseconds since the Unix epoch.
     pub(super) expires_at_ms: Option<u64>,
-    pub(super) edits: Edits,
+    pub(super) edits: KeyEdits,
 }
 
 /// The state of a key at the start of the transaction.
-pub(super) struct Stored<'r> {
+pub(super) struct StoredState<'r> {
     pub(super) status: KeyStatus,
     pub(super) generation: Generation,
     /// Whether the record can start a new generation. False for a record that the previous release must be
@@ -37,7 +37,7 @@ pub(super) struct Stored<'r> {
     pub(super) live_record: Option<&'r Bytes>,
     pub(super) exists: bool,
     pub(super) has_ttl: bool,
-    pub(super) layout: Layout,
+    pub(super) layout: RecordLayout,
     pub(super) principal: &'r str,
     /// The time at which the generation expires regardless of its TTL, in milliseconds since the Unix epoch.
     /// For an absent key, this is the latest deadline that a new generation may have.
@@ -45,7 +45,7 @@ pub(super) struct Stored<'r> {
 }
 
 #[derive(Default)]
-pub(super) struct Edits {
+pub(super) struct KeyEdits {
     /// Whether a read command saw the stored state, before the transaction wrote the key.
     pub(super) was_read: bool,
     pub(super) is_written: bool,
@@ -53,7 +53,7 @@ pub(super) struct Edits {
     /// type.
     pub(super) is_replaced: bool,
     /// The names of the hash fields or set members that were written or removed.
-    pub(super) touched: BTreeSet<Bytes>,
+    pub(super) changed_names: BTreeSet<Bytes>,
     pub(super) is_ttl_set: bool,
     /// Whether the expiry was set to a time in the past. This does not count as a delete.
     pub(super) has_expired: bool,
@@ -61,35 +61,36 @@ pub(super) struct Edits {
     /// Whether the key had content when it was deleted.
     pub(super) has_deleted_content: bool,
     /// Whether subscribers should receive a `del` event for the key.
-    pub(super) emits_del: bool,
+    pub(super) emits_del_event: bool,
 }
 
-impl<'r> Key<'r> {
+impl<'r> TransactionKey<'r> {
     #[inline(always)]
-    pub(super) fn absent(name: &'r [u8], context: &'r Context<'r>) -> Self {
-        let stored = Stored {
+    pub(super) fn absent(name: &'r [u8], context: &'r KeyContext<'r>) -> Self {
+        let stored = StoredState {
             status: KeyStatus::Unknown,
             generation: Generation::NONE,
             is_reusable: true,
             live_record: None,
             exists: false,
             has_ttl: false,
-            layout: Layout::default(),
+            layout: RecordLayout::default(),
             principal: "",
             absolute_deadline_ms: None,
         };
-        Self { name, context, stored, content: None, expires_at_ms: None, edits: Edits::default() }
+        Self { name, context, stored, content: None, expires_at_ms: None, edits: KeyEdits::default() }
     }
 
     /// Loads the stored state into a key that was created by [`Self::absent`].
     #[inline]
-    pub(crate) fn load<'o: 'r>(&mut self, opened: &mut Opened<'o>) -> Answer<()> {
+    pub(crate) fn load<'o: 'r>(&mut self, opened: &mut KeyView<'o>) -> CommandResult<()> {
         self.stored.status = opened.status;
         self.stored.generation = opened.generation;
         self.stored.is_reusable = opened.is_reusable;
-        self.stored.absolute_deadline_ms = opened.must_end_ms;
+        self.stored.absolute_deadline_ms = opened.deadline_ms_max;
         if let Some(live) = &mut opened.live {
-            (self.content, self.stored.layout) = Content::read(&mut live.view).map_err(Failure::from)?;
+            (self.content, self.stored.layout) =
+                Content::from_record(&mut live.view).map_err(Failure::from)?;
             self.stored.live_record = Some(live.view.record());
             self.stored.exists = self.content.is_some();
             self.stored.principal = live.principal;
@@ -102,7 +103,7 @@ impl<'r> Key<'r> {
 
     /// Records that a read command used the key. A read after the transaction's own write is ignored, because
     /// it does not see the stored state.
-    pub(crate) fn note_read(&mut self) {
+    pub(crate) fn mark_read(&mut self) {
         self.edits.was_read |= !self.edits.is_written;
     }
 
@@ -114,36 +115,36 @@ impl<'r> Key<'r> {
         self.content.is_some()
     }
 
-    pub(crate) fn string(&self) -> Answer<Option<&[u8]>> {
+    pub(crate) fn as_string(&self) -> CommandResult<Option<&[u8]>> {
         match &self.content {
             None => Ok(None),
             Some(Content::String(value)) => Ok(Some(value)),
-            Some(_) => error(WRONG_TYPE),
+            Some(_) => error(WRONG_TYPE_ERROR),
         }
     }
 
-    pub(crate) fn fields(&self) -> Answer<Option<&Fields<'r>>> {
+    pub(crate) fn as_hash(&self) -> CommandResult<Option<&HashFields<'r>>> {
         match &self.content {
             None => Ok(None),
             Some(Content::Hash(fields)) => Ok(Some(fields)),
-            Some(_) => error(WRONG_TYPE),
+            Some(_) => error(WRONG_TYPE_ERROR),
         }
     }
 
-    pub(crate) fn members(&self) -> Answer<Option<&Members>> {
+    pub(crate) fn as_set(&self) -> CommandResult<Option<&SetMembers>> {
         match &self.content {
             None => Ok(None),
             Some(Content::Set(members)) => Ok(Some(members)),
-            Some(_) => error(WRONG_TYPE),
+            Some(_) => error(WRONG_TYPE_ERROR),
         }
     }
 
     /// Returns the time at which an existing key expires, in milliseconds since the Unix epoch. This is the
     /// earliest of its TTL, its absolute deadline and the deadline from its namespace's policy.
-    pub(crate) fn ends_at_ms(&self) -> Option<u64> {
+    pub(crate) fn effective_expiry_ms(&self) -> Option<u64> {
         let is_same_generation = self.stored.live_record.is_some() && !self.edits.is_deleted;
         let by_policy = match self.stored.status {
-            KeyStatus::Live { policy_ends_ms } if !self.edits.is_ttl_set => policy_ends_ms,
+            KeyStatus::Live { policy_expires_at_ms } if !self.edits.is_ttl_set => policy_expires_at_ms,
             _ => None,
         };
         let absolute = self.stored.absolute_deadline_ms.filter(|_| is_same_generation);
@@ -153,24 +154,24 @@ impl<'r> Key<'r> {
     /// Sets or removes the TTL, capped at the namespace's maximum. A time in the past expires the key
     /// immediately.
     pub(crate) fn set_expiry(&mut self, at_ms: Option<u64>) {
-        let Context { now_ms, limits, .. } = self.context;
+        let KeyContext { now_ms, limits, .. } = self.context;
         let latest_ms = limits.ttl_ms_max.map(|ttl_ms| now_ms.saturating_add(ttl_ms));
         self.expires_at_ms = at_ms.into_iter().chain(latest_ms).min();
         self.edits.is_ttl_set = true;
         if self.expires_at_ms.is_some_and(|at_ms| at_ms <= *now_ms) {
-            self.take();
+            self.take_content();
             self.edits.has_expired = true;
         }
     }
 
-    pub(crate) fn check_string(&self, bytes: usize) -> Answer<()> {
+    pub(crate) fn check_string_size(&self, bytes: usize) -> CommandResult<()> {
         let limits = &self.context.limits;
-        at_most("a string", bytes, limits.value_bytes_max.min(limits.key_bytes_max), "bytes")
+        check_limit("a string", bytes, limits.value_bytes_max.min(limits.key_bytes_max), "bytes")
     }
 
     /// Replaces the key's content with a string. An existing key keeps its TTL.
-    pub(crate) fn set_string(&mut self, value: Vec<u8>) -> Answer<()> {
-        self.check_string(value.len())?;
+    pub(crate) fn set_string(&mut self, value: Vec<u8>) -> CommandResult<()> {
+        self.check_string_size(value.len())?;
         self.edits.is_replaced |= !matches!(self.content, Some(Content::String(_)));
         self.begin_write();
         self.content = Some(Content::String(Cow::Owned(value)));
@@ -178,27 +179,27 @@ impl<'r> Key<'r> {
     }
 
     /// Sets hash fields, and returns the number of fields that did not exist before.
-    pub(crate) fn set_fields(&mut self, pairs: BTreeMap<&[u8], &[u8]>) -> Answer<usize> {
+    pub(crate) fn set_fields(&mut self, pairs: BTreeMap<&[u8], &[u8]>) -> CommandResult<usize> {
         let limits = self.context.limits;
-        let fields = self.fields()?;
-        let mut bytes = self.content.as_ref().map_or(0, Content::bytes);
+        let fields = self.as_hash()?;
+        let mut bytes = self.content.as_ref().map_or(0, Content::size_bytes);
         let mut added = 0;
         for (field, value) in &pairs {
-            at_most("a hash field value", value.len(), limits.value_bytes_max, "bytes")?;
+            check_limit("a hash field value", value.len(), limits.value_bytes_max, "bytes")?;
             let old = fields.and_then(|fields| fields.get(*field));
-            bytes =
-                bytes + value.len() + old.map_or(field_bytes(field), |_| 0) - old.map_or(0, |old| old.len());
+            bytes = bytes + value.len() + old.map_or(attribute_name_len(field), |_| 0)
+                - old.map_or(0, |old| old.len());
             added += usize::from(old.is_none());
         }
-        at_most("a hash", bytes, limits.key_bytes_max, "bytes")?;
+        check_limit("a hash", bytes, limits.key_bytes_max, "bytes")?;
         // Only new fields are checked against the limit, so existing fields can still be updated in a hash
         // that exceeds it.
         if added > 0 {
-            at_most("a hash", fields.map_or(0, Fields::len) + added, limits.fields_max, "fields")?;
+            check_limit("a hash", fields.map_or(0, HashFields::len) + added, limits.fields_max, "fields")?;
         }
         self.begin_write();
-        self.edits.touched.extend(pairs.keys().map(|field| Bytes::copy_from_slice(field)));
-        if let Content::Hash(fields) = self.content.get_or_insert(Content::Hash(Fields::new())) {
+        self.edits.changed_names.extend(pairs.keys().map(|field| Bytes::copy_from_slice(field)));
+        if let Content::Hash(fields) = self.content.get_or_insert(Content::Hash(HashFields::new())) {
             fields.extend(
                 pairs.into_iter().map(|(field, value)| (field.to_vec().into(), value.to_vec().into())),
             );
@@ -207,23 +208,23 @@ impl<'r> Key<'r> {
     }
 
     /// Adds members to a set, and returns the number of members that were not present before.
-    pub(crate) fn add_members(&mut self, members: &[&[u8]]) -> Answer<usize> {
+    pub(crate) fn add_members(&mut self, members: &[&[u8]]) -> CommandResult<usize> {
         let limits = self.context.limits;
-        let present = self.members()?;
+        let present = self.as_set()?;
         let is_new = |member: &&&[u8]| present.is_none_or(|present| !present.contains(**member));
-        let new: Members =
+        let new: SetMembers =
             members.iter().filter(is_new).map(|member| Bytes::copy_from_slice(member)).collect();
         let added = new.len();
         if added == 0 {
             return Ok(0);
         }
         let bytes =
-            self.content.as_ref().map_or(0, Content::bytes) + new.iter().map(Bytes::len).sum::<usize>();
-        at_most("a set", bytes, limits.key_bytes_max, "bytes")?;
-        at_most("a set", present.map_or(0, Members::len) + added, limits.members_max, "members")?;
+            self.content.as_ref().map_or(0, Content::size_bytes) + new.iter().map(Bytes::len).sum::<usize>();
+        check_limit("a set", bytes, limits.key_bytes_max, "bytes")?;
+        check_limit("a set", present.map_or(0, SetMembers::len) + added, limits.members_max, "members")?;
         self.begin_write();
-        self.edits.touched.extend(new.iter().cloned());
-        if let Content::Set(present) = self.content.get_or_insert(Content::Set(Members::new())) {
+        self.edits.changed_names.extend(new.iter().cloned());
+        if let Content::Set(present) = self.content.get_or_insert(Content::Set(SetMembers::new())) {
             present.extend(new);
         }
         Ok(added)
@@ -231,22 +232,22 @@ impl<'r> Key<'r> {
 
     /// Removes hash fields or set members, and returns the number removed. The key ceases to exist when its
     /// last entry is removed.
-    pub(crate) fn remove(&mut self, names: &[&[u8]]) -> usize {
+    pub(crate) fn remove_entries(&mut self, names: &[&[u8]]) -> usize {
         let mut removed = 0;
         for name in names {
-            let (was_there, is_empty) = match &mut self.content {
+            let (was_present, is_empty) = match &mut self.content {
                 Some(Content::Hash(fields)) => (fields.remove(*name).is_some(), fields.is_empty()),
                 Some(Content::Set(members)) => (members.remove(*name), members.is_empty()),
                 _ => break,
             };
-            if was_there {
+            if was_present {
                 removed += 1;
                 self.edits.is_written = true;
-                self.edits.touched.insert(Bytes::copy_from_slice(name));
+                self.edits.changed_names.insert(Bytes::copy_from_slice(name));
             }
             if is_empty {
-                self.take();
-                self.edits.emits_del = true;
+                self.take_content();
+                self.edits.emits_del_event = true;
             }
         }
         removed
@@ -255,7 +256,7 @@ impl<'r> Key<'r> {
     /// Deletes the key, and returns whether it existed. For a session key, a delete is a logout.
     pub(crate) fn delete(&mut self) -> bool {
         let existed = self.move_out().is_some();
-        self.edits.emits_del |= existed;
+        self.edits.emits_del_event |= existed;
         existed
     }
 
@@ -264,7 +265,7 @@ impl<'r> Key<'r> {
         let expires_at_ms = self.expires_at_ms;
         self.edits.is_deleted = true;
         self.edits.has_deleted_content |= self.exists();
-        Some((self.take()?, expires_at_ms))
+        Some((self.take_content()?, expires_at_ms))
     }
 
     /// Replaces the key's content and expiry time with those of a renamed key.
@@ -275,7 +276,7 @@ impl<'r> Key<'r> {
         self.set_expiry(expires_at_ms);
     }
 
-    fn take(&mut self) -> Option<Content<'r>> {
+    fn take_content(&mut self) -> Option<Content<'r>> {
         self.edits.is_replaced = true;
         self.content.take()
     }
@@ -291,10 +292,10 @@ impl<'r> Key<'r> {
     }
 }
 
-fn at_most(what: &str, actual: usize, limit: usize, unit: &str) -> Answer<()> {
+fn check_limit(subject: &str, actual: usize, limit: usize, unit: &str) -> CommandResult<()> {
     if actual > limit {
         return error(format!(
-            "ERR {what} may have at most {limit} {unit}, but this command would result in {actual} \
+            "ERR {subject} may have at most {limit} {unit}, but this command would result in {actual} \
              (LIMIT_EXCEEDED)"
         ));
     }

@@ -15,21 +15,21 @@ mod json;
 mod key;
 mod plan;
 mod principal;
-mod reads;
+mod read_history;
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use smallvec::SmallVec;
 use sojourn_model::command::KeyWrite;
-use sojourn_service::service::keys::{Context, Decision, Opened};
+use sojourn_service::service::keys::{HandlerOutcome, KeyContext, KeyView};
 
-pub(super) use content::{Content, Fields, Members};
-pub(super) use key::Key;
-pub(super) use plan::{Effects, Planner, RULES_BY_TAG};
-pub(super) use reads::Reads;
+pub(super) use content::{Content, HashFields, SetMembers};
+pub(super) use key::TransactionKey;
+pub(super) use plan::{CommitEffects, RULES_BY_TAG, WritePlanner};
+pub(super) use read_history::ReadHistory;
 
-use super::error::{Answer, error};
+use super::error::{CommandResult, error};
 use super::protocol::Reply;
 
 /// The maximum total size of the values that one command or transaction may return, in bytes.
@@ -38,7 +38,7 @@ const REPLY_BYTES_MAX: usize = 64 << 20;
 /// Growth counts because a short script or `SETRANGE` command can generate megabytes.
 const INPUT_BYTES_MAX: usize = 64 << 20;
 
-pub(super) fn check_reply_bytes(bytes: usize) -> Answer<()> {
+pub(super) fn check_reply_bytes(bytes: usize) -> CommandResult<()> {
     if bytes > REPLY_BYTES_MAX {
         return error(format!("ERR a reply may have at most {REPLY_BYTES_MAX} bytes"));
     }
@@ -48,41 +48,52 @@ pub(super) fn check_reply_bytes(bytes: usize) -> Answer<()> {
 /// The working set of keys for one command, script or `MULTI` block. Changes stay in memory until the
 /// transaction finishes.
 pub(super) struct Transaction<'r> {
-    context: &'r Context<'r>,
-    keys: SmallVec<[Key<'r>; 1]>,
+    context: &'r KeyContext<'r>,
+    keys: SmallVec<[TransactionKey<'r>; 1]>,
     /// The position of each key in `keys`, by name. Empty if the transaction has only one key.
-    index: BTreeMap<&'r [u8], usize>,
+    index_by_name: BTreeMap<&'r [u8], usize>,
     /// The keys that a script used without declaring them. They appear absent, so the run must be discarded
     /// and repeated.
-    undeclared: BTreeMap<Bytes, Key<'r>>,
+    undeclared_keys: BTreeMap<Bytes, TransactionKey<'r>>,
     reply_bytes: usize,
     input_bytes: usize,
 }
 
 impl<'r> Transaction<'r> {
-    pub(super) fn open(keys: Vec<(&'r [u8], Opened<'r>)>, context: &'r Context<'r>) -> Answer<Self> {
+    pub(super) fn open(
+        keys: Vec<(&'r [u8], KeyView<'r>)>,
+        context: &'r KeyContext<'r>,
+    ) -> CommandResult<Self> {
         let open = |(name, mut opened)| {
-            let mut key = Key::absent(name, context);
+            let mut key = TransactionKey::absent(name, context);
             key.load(&mut opened).map(|()| key)
         };
-        let keys: SmallVec<[Key<'r>; 1]> = keys.into_iter().map(open).collect::<Answer<_>>()?;
-        let index = match keys.len() {
+        let keys: SmallVec<[TransactionKey<'r>; 1]> =
+            keys.into_iter().map(open).collect::<CommandResult<_>>()?;
+        let index_by_name = match keys.len() {
             1 => BTreeMap::new(),
-            _ => keys.iter().enumerate().map(|(index, key)| (key.name, index)).collect(),
+            _ => keys.iter().enumerate().map(|(index_by_name, key)| (key.name, index_by_name)).collect(),
         };
-        Ok(Self { context, keys, index, undeclared: BTreeMap::new(), reply_bytes: 0, input_bytes: 0 })
+        Ok(Self {
+            context,
+            keys,
+            index_by_name,
+            undeclared_keys: BTreeMap::new(),
+            reply_bytes: 0,
+            input_bytes: 0,
+        })
     }
 
     /// Creates a transaction on one key, which the caller then loads in place. The key's state is a large
     /// struct, and moving it would slow down `GET`.
     #[inline(always)]
-    pub(super) fn of_one(name: &'r [u8], context: &'r Context<'r>) -> Self {
-        let keys = SmallVec::from_buf([Key::absent(name, context)]);
+    pub(super) fn for_single_key(name: &'r [u8], context: &'r KeyContext<'r>) -> Self {
+        let keys = SmallVec::from_buf([TransactionKey::absent(name, context)]);
         Self {
             context,
             keys,
-            index: BTreeMap::new(),
-            undeclared: BTreeMap::new(),
+            index_by_name: BTreeMap::new(),
+            undeclared_keys: BTreeMap::new(),
             reply_bytes: 0,
             input_bytes: 0,
         }
@@ -95,31 +106,31 @@ impl<'r> Transaction<'r> {
     }
 
     #[inline]
-    pub(super) fn key(&mut self, name: &[u8]) -> &mut Key<'r> {
+    pub(super) fn key(&mut self, name: &[u8]) -> &mut TransactionKey<'r> {
         let index = match &self.keys[..] {
             // Single-key commands usually pass the same slice, so the pointer comparison avoids comparing the
             // bytes.
             [only] => (std::ptr::eq(only.name, name) || only.name == name).then_some(0),
-            _ => self.index.get(name).copied(),
+            _ => self.index_by_name.get(name).copied(),
         };
         match index {
             Some(index) => &mut self.keys[index],
             None => self
-                .undeclared
+                .undeclared_keys
                 .entry(Bytes::copy_from_slice(name))
-                .or_insert_with(|| Key::absent(&[], self.context)),
+                .or_insert_with(|| TransactionKey::absent(&[], self.context)),
         }
     }
 
     /// Counts `bytes` against the reply size limit, and fails if the limit is exceeded.
-    pub(super) fn charge(&mut self, bytes: usize) -> Answer<()> {
+    pub(super) fn charge_reply(&mut self, bytes: usize) -> CommandResult<()> {
         self.reply_bytes += bytes;
         check_reply_bytes(self.reply_bytes)
     }
 
     /// Counts `bytes` against the input size limit of a script or `MULTI` block, and fails if the limit is
     /// exceeded.
-    pub(super) fn charge_input(&mut self, bytes: usize) -> Answer<()> {
+    pub(super) fn charge_input(&mut self, bytes: usize) -> CommandResult<()> {
         self.input_bytes += bytes;
         if self.input_bytes > INPUT_BYTES_MAX {
             return error(format!(
@@ -131,32 +142,35 @@ impl<'r> Transaction<'r> {
 
     /// Runs one command of a script or `MULTI` block, and counts its reply against the reply size limit. This
     /// replaces the charges that the command made while it ran, so that no value is counted twice.
-    pub(super) fn charged(&mut self, run: impl FnOnce(&mut Self) -> Answer<Reply>) -> Answer<Reply> {
+    pub(super) fn run_and_charge_reply(
+        &mut self,
+        run: impl FnOnce(&mut Self) -> CommandResult<Reply>,
+    ) -> CommandResult<Reply> {
         let before = self.reply_bytes;
         let reply = run(self)?;
         check_reply_bytes(std::mem::replace(&mut self.reply_bytes, before))?;
-        self.charge(reply.bytes())?;
+        self.charge_reply(reply.memory_bytes())?;
         Ok(reply)
     }
 
     /// Returns the total number of reply and input bytes that have been charged.
-    pub(super) fn bytes(&self) -> usize {
+    pub(super) fn charged_bytes(&self) -> usize {
         self.reply_bytes + self.input_bytes
     }
 
     /// Returns whether every key that this run used was loaded. If not, the run must be repeated.
-    pub(super) fn is_complete(&self) -> bool {
-        self.undeclared.is_empty()
+    pub(super) fn has_all_keys(&self) -> bool {
+        self.undeclared_keys.is_empty()
     }
 
     /// Returns the writes to commit, or the undeclared keys that must be loaded before the transaction is
     /// rerun.
-    pub(super) fn finish(self, planner: &mut Planner<'_>) -> Decision {
-        if !self.is_complete() {
-            return Decision::Needs(self.undeclared.into_keys().collect());
+    pub(super) fn finish(self, planner: &mut WritePlanner<'_>) -> HandlerOutcome {
+        if !self.has_all_keys() {
+            return HandlerOutcome::NeedsMoreKeys(self.undeclared_keys.into_keys().collect());
         }
         let mut keys = self.keys;
-        Decision::Commit(
+        HandlerOutcome::Commit(
             keys.iter_mut()
                 .enumerate()
                 .filter_map(|(index, key)| Some((index, planner.plan(key)?)))
@@ -166,7 +180,7 @@ impl<'r> Transaction<'r> {
 
     /// Returns the write to commit for a single-key transaction, if there is one.
     #[inline]
-    pub(super) fn finish_one(&mut self, planner: &mut Planner<'_>) -> Option<KeyWrite> {
+    pub(super) fn finish_single_key(&mut self, planner: &mut WritePlanner<'_>) -> Option<KeyWrite> {
         planner.plan(self.keys.first_mut()?)
     }
 }

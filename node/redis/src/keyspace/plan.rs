@@ -7,18 +7,20 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use sojourn_config::AfterDelete;
-use sojourn_model::command::{Changes, KeyAction, KeyBirth, KeyWrite, SetChange, Succession, TtlChange};
+use sojourn_model::command::{
+    Changes, GenerationCause, KeyAction, KeyWrite, NewGeneration, SetChange, TtlChange,
+};
 use sojourn_model::session::retention::{OPEN_ENDED_MS, RETENTION_MS};
-use sojourn_model::session::view::Entry;
+use sojourn_model::session::view::ContentEntry;
 use sojourn_model::session::{AuthBlock, DecodeLimits, SessionView, Value, ValueKind};
 use sojourn_service::coordinator::check_principal;
-use sojourn_service::service::keys::{KEY, KeyStatus, SET};
+use sojourn_service::service::keys::{KEY_NAME_ATTRIBUTE, KeyStatus, SET_FIELD};
 
-use super::content::{Content, Members, attribute, name_of};
-use super::key::Key;
-use super::principal::{name_in, name_in_field};
-use super::reads::Reads;
-use crate::rules::{Families, Rules};
+use super::content::{Content, SetMembers, field_to_attribute, field_to_attribute_name};
+use super::key::TransactionKey;
+use super::principal::{principal_in_hash_field, principal_in_value};
+use super::read_history::ReadHistory;
+use crate::rules::{KeyFamilyCounter, KeyRules};
 
 /// The logout rules that the generation tags 1, 2 and 3 stand for. Tag 0 marks keys that were stored before
 /// data format 6.
@@ -33,48 +35,52 @@ const LISTED_NAME_BYTES_MAX: usize = 64 << 10;
 
 /// The side effects to apply after a transaction has committed.
 #[derive(Debug, Default)]
-pub(crate) struct Effects {
+pub(crate) struct CommitEffects {
     /// One entry per discarded write: the logout rule that discarded it.
-    pub(crate) discarded: Vec<AfterDelete>,
-    pub(crate) deleted: Vec<Bytes>,
+    pub(crate) discarded_by_rule: Vec<AfterDelete>,
+    pub(crate) deleted_keys: Vec<Bytes>,
     /// The names of the keys whose TTL was set, with their expiry times in milliseconds since the Unix epoch.
-    pub(crate) expiring: Vec<(Bytes, u64)>,
+    pub(crate) expiring_keys: Vec<(Bytes, u64)>,
 }
 
 /// Computes the writes for one run of a transaction, and applies the logout rules to them.
-pub(crate) struct Planner<'a> {
-    pub(crate) rules: &'a Rules,
-    pub(crate) families: &'a Mutex<Families>,
+pub(crate) struct WritePlanner<'a> {
+    pub(crate) rules: &'a KeyRules,
+    pub(crate) key_families: &'a Mutex<KeyFamilyCounter>,
     /// The generations that this connection has read, for the `if_seen_absent` rule.
-    pub(crate) reads: &'a Mutex<Reads>,
+    pub(crate) read_history: &'a Mutex<ReadHistory>,
     pub(crate) database: u32,
     /// Whether to collect keyspace events, which is needed only if there are subscribers.
     pub(crate) emits_events: bool,
-    pub(crate) effects: Effects,
+    pub(crate) effects: CommitEffects,
 }
 
-impl Planner<'_> {
+impl WritePlanner<'_> {
     /// Records the key in the read history if its rule requires that, and returns the write to commit, if
     /// any.
     #[inline]
-    pub(super) fn plan(&mut self, key: &mut Key<'_>) -> Option<KeyWrite> {
+    pub(super) fn plan(&mut self, key: &mut TransactionKey<'_>) -> Option<KeyWrite> {
         let edits = &key.edits;
         if (edits.was_read || edits.is_deleted)
             && self.rules.logout_rule(key.name) == AfterDelete::IfSeenAbsent
         {
-            let is_seen = key.stored.exists && !edits.is_deleted;
-            self.reads.lock().note(self.database, key.name, is_seen.then_some(key.stored.generation));
+            let saw_content = key.stored.exists && !edits.is_deleted;
+            self.read_history.lock().record_read(
+                self.database,
+                key.name,
+                saw_content.then_some(key.stored.generation),
+            );
         }
         if edits.is_written || edits.is_ttl_set || edits.is_deleted { self.plan_write(key) } else { None }
     }
 
-    fn plan_write(&mut self, key: &mut Key<'_>) -> Option<KeyWrite> {
+    fn plan_write(&mut self, key: &mut TransactionKey<'_>) -> Option<KeyWrite> {
         // Deleting an absent key can still need a tombstone, which wins over writes that have not been
         // replicated here yet.
         let leaves_tombstone =
             key.edits.has_deleted_content || key.edits.is_deleted && key.context.may_miss_keys;
         if let Some(rule) = self.discarding_rule(key, leaves_tombstone) {
-            self.effects.discarded.push(rule);
+            self.effects.discarded_by_rule.push(rule);
             if !leaves_tombstone {
                 return None;
             }
@@ -83,16 +89,17 @@ impl Planner<'_> {
         }
         if self.emits_events {
             let name = || Bytes::copy_from_slice(key.name);
-            self.effects.deleted.extend(key.edits.emits_del.then(name));
+            self.effects.deleted_keys.extend(key.edits.emits_del_event.then(name));
             let expiry = key.expires_at_ms.filter(|_| key.edits.is_ttl_set && key.exists());
-            self.effects.expiring.extend(expiry.map(|at_ms| (name(), at_ms)));
+            self.effects.expiring_keys.extend(expiry.map(|at_ms| (name(), at_ms)));
         }
         let (action, changes, ttl) = match key.content.take() {
-            Some(content) => self.store(key, content, leaves_tombstone),
+            Some(content) => self.plan_content_write(key, content, leaves_tombstone),
             None if leaves_tombstone => {
                 // A record in the previous release's format can be deleted only once.
-                let can_end = key.stored.live_record.is_some() || key.stored.status == KeyStatus::Unknown;
-                let namespace = (key.stored.is_reusable || can_end).then(|| key.context.namespace.into())?;
+                let can_delete = key.stored.live_record.is_some() || key.stored.status == KeyStatus::Unknown;
+                let namespace =
+                    (key.stored.is_reusable || can_delete).then(|| key.context.namespace.into())?;
                 (
                     KeyAction::Delete { namespace, raises_epoch: key.stored.is_reusable },
                     Changes::default(),
@@ -105,8 +112,10 @@ impl Planner<'_> {
             // concurrently survive.
             None => {
                 let ttl = if key.stored.has_ttl { TtlChange::Keep } else { TtlChange::Unpin };
-                let changes =
-                    Changes { set_auth: login(key, Some(String::new())), ..replacement(key, None, false) };
+                let changes = Changes {
+                    set_auth: login_if_changed(key, Some(String::new())),
+                    ..replacement_changes(key, None, false)
+                };
                 (KeyAction::Change, changes, ttl)
             }
         };
@@ -115,14 +124,14 @@ impl Planner<'_> {
 
     /// Returns the logout rule that discards this write, or `None` if the write is allowed. A delete is never
     /// discarded.
-    fn discarding_rule(&self, key: &Key<'_>, leaves_tombstone: bool) -> Option<AfterDelete> {
+    fn discarding_rule(&self, key: &TransactionKey<'_>, leaves_tombstone: bool) -> Option<AfterDelete> {
         if leaves_tombstone && !key.exists() || sojourn_model::injected_bug!(LateSaveBeginsAnew) {
             return None;
         }
         let is_logged_out = matches!(key.stored.status, KeyStatus::Deleted | KeyStatus::LoggedOut);
         if key.exists()
             && (is_logged_out || leaves_tombstone)
-            && self.rule(key.name, key.content()) == AfterDelete::Never
+            && self.logout_rule(key.name, key.content()) == AfterDelete::Never
         {
             return Some(AfterDelete::Never);
         }
@@ -134,33 +143,34 @@ impl Planner<'_> {
         }
         // The write is stale only if this connection saw the key's content, and the key was deleted or logged
         // out afterward.
-        let read = self.reads.lock().last(self.database, key.name)?;
-        (is_logged_out || key.stored.generation.was_deleted_since(read)).then_some(AfterDelete::IfSeenAbsent)
+        let read_generation = self.read_history.lock().last_read_generation(self.database, key.name)?;
+        (is_logged_out || key.stored.generation.was_deleted_since(read_generation))
+            .then_some(AfterDelete::IfSeenAbsent)
     }
 
-    fn rule(&self, name: &[u8], content: Option<&Content<'_>>) -> AfterDelete {
+    fn logout_rule(&self, name: &[u8], content: Option<&Content<'_>>) -> AfterDelete {
         match content {
-            Some(Content::String(value)) => self.rules.logout_rule_for(name, value),
+            Some(Content::String(value)) => self.rules.logout_rule_for_value(name, value),
             _ => self.rules.logout_rule(name),
         }
     }
 
     /// Plans the write for a key that has content, either as a change to the stored generation or as a new
     /// generation.
-    fn store(
+    fn plan_content_write(
         &self,
-        key: &Key<'_>,
+        key: &TransactionKey<'_>,
         content: Content<'_>,
         follows_delete: bool,
     ) -> (KeyAction, Changes, TtlChange) {
-        let succession = succession(key, &content, follows_delete);
+        let succession = choose_succession(key, &content, follows_delete);
         let is_collection = !matches!(content, Content::String(_));
         let ttl_ms = key.expires_at_ms.map(|at_ms| {
             // A TTL of exactly `OPEN_ENDED_MS` would mean "no TTL", so add one millisecond in that case.
             let ttl_ms = at_ms.saturating_sub(key.context.now_ms);
             ttl_ms + u64::from(ttl_ms == OPEN_ENDED_MS)
         });
-        let principal = self.principal(key, &content, succession.is_some());
+        let principal = self.extract_principal(key, &content, succession.is_some());
         let merges_json = !is_collection && self.rules.merges_json(key.name);
         let (action, mut changes, ttl) = match succession {
             None => {
@@ -170,76 +180,98 @@ impl Planner<'_> {
                     None if is_collection => TtlChange::Pin,
                     None => TtlChange::Set(OPEN_ENDED_MS),
                 };
-                let changes =
-                    Changes { set_auth: login(key, principal), ..difference(key, content, merges_json) };
+                let changes = Changes {
+                    set_auth: login_if_changed(key, principal),
+                    ..incremental_changes(key, content, merges_json)
+                };
                 (KeyAction::Change, changes, ttl)
             }
             Some(succession) => {
-                let birth = self.birth(key, &content, succession, ttl_ms);
+                let birth = self.plan_new_generation(key, &content, succession, ttl_ms);
                 let ttl = if ttl_ms.is_none() && is_collection { TtlChange::Pin } else { TtlChange::Keep };
                 // Compaction only rewrites the record, so the key keeps its principal unless the content
                 // names one.
-                let kept = (succession == Succession::Compaction).then(|| key.stored.principal.to_owned());
-                let set_auth =
-                    principal.or(kept).filter(|name| !name.is_empty()).and_then(|name| auth(key, name));
-                (KeyAction::Begin(birth), Changes { set_auth, ..whole(content, merges_json) }, ttl)
+                let previous_principal =
+                    (succession == GenerationCause::Compaction).then(|| key.stored.principal.to_owned());
+                let set_auth = principal
+                    .or(previous_principal)
+                    .filter(|name| !name.is_empty())
+                    .and_then(|name| build_auth_block(key, name));
+                (
+                    KeyAction::Begin(birth),
+                    Changes { set_auth, ..full_content_changes(content, merges_json) },
+                    ttl,
+                )
             }
         };
-        let has_name = succession.is_none() && key.stored.layout.has_name;
+        let has_name = succession.is_none() && key.stored.layout.has_key_name;
         if !has_name && key.name.len() <= LISTED_NAME_BYTES_MAX && self.rules.is_listed(key.name) {
             let name = Value { kind: ValueKind::Data, bytes: Bytes::copy_from_slice(key.name) };
-            changes.set_attributes.push((KEY.into(), name));
+            changes.set_attributes.push((KEY_NAME_ATTRIBUTE.into(), name));
         }
         (action, changes, ttl)
     }
 
-    fn birth(
+    fn plan_new_generation(
         &self,
-        key: &Key<'_>,
+        key: &TransactionKey<'_>,
         content: &Content<'_>,
-        succession: Succession,
+        succession: GenerationCause,
         ttl_ms: Option<u64>,
-    ) -> KeyBirth {
-        let rule = self.rule(key.name, Some(content));
+    ) -> NewGeneration {
+        let rule = self.logout_rule(key.name, Some(content));
         // This is only a statistic, so skip the key instead of waiting for the lock.
         if rule == AfterDelete::Always
             && !self.rules.has_configured_rule(key.name)
-            && let Some(mut families) = self.families.try_lock()
+            && let Some(mut families) = self.key_families.try_lock()
         {
             families.record(key.name);
         }
-        let inherits_deadline = matches!(succession, Succession::Compaction | Succession::SingleUse);
+        let inherits_deadline =
+            matches!(succession, GenerationCause::Compaction | GenerationCause::SingleUse);
         let deadline_ms = key.stored.absolute_deadline_ms.filter(|_| inherits_deadline);
-        let left_ms = deadline_ms.map_or(u64::MAX, |at_ms| at_ms.saturating_sub(key.context.now_ms).max(1));
+        let remaining_ms =
+            deadline_ms.map_or(u64::MAX, |at_ms| at_ms.saturating_sub(key.context.now_ms).max(1));
         // A hash or set without a TTL is pinned. Its idle timeout applies only once it is empty, and sets how
         // long the record is kept.
-        let untimed_ms = if matches!(content, Content::String(_)) { OPEN_ENDED_MS } else { RETENTION_MS };
-        KeyBirth {
+        let default_idle_timeout_ms =
+            if matches!(content, Content::String(_)) { OPEN_ENDED_MS } else { RETENTION_MS };
+        NewGeneration {
             namespace: key.context.namespace.into(),
             succession,
-            idle_timeout_ms: ttl_ms.unwrap_or(untimed_ms),
-            absolute_timeout_ms: left_ms.min(key.context.limits.absolute_timeout_ms),
+            idle_timeout_ms: ttl_ms.unwrap_or(default_idle_timeout_ms),
+            absolute_timeout_ms: remaining_ms.min(key.context.limits.absolute_timeout_ms),
             tag: (1..).zip(RULES_BY_TAG).find(|(_, tagged)| *tagged == rule).map_or(0, |(tag, _)| tag),
         }
     }
 
     /// Extracts the logged-in user from the content. An empty string means that nobody is logged in. Returns
     /// `None` if the user cannot be determined, or if the write did not change the relevant field.
-    fn principal(&self, key: &Key<'_>, content: &Content<'_>, is_new: bool) -> Option<String> {
-        if !key.edits.is_written && !is_new {
+    fn extract_principal(
+        &self,
+        key: &TransactionKey<'_>,
+        content: &Content<'_>,
+        is_new_generation: bool,
+    ) -> Option<String> {
+        if !key.edits.is_written && !is_new_generation {
             return None;
         }
         match content {
             Content::String(value) => {
                 let path = self.rules.principal_path(key.name, Some(value));
-                if path.is_empty() { None } else { name_in(value, path) }
+                if path.is_empty() { None } else { principal_in_value(value, path) }
             }
             Content::Hash(fields) => {
                 let (field, path) = self.rules.principal_path(key.name, None).split_first()?;
-                if !is_new && !key.edits.is_replaced && !key.edits.touched.contains(field.as_bytes()) {
+                if !is_new_generation
+                    && !key.edits.is_replaced
+                    && !key.edits.changed_names.contains(field.as_bytes())
+                {
                     return None;
                 }
-                fields.get(field.as_bytes()).map_or(Some(String::new()), |value| name_in_field(value, path))
+                fields
+                    .get(field.as_bytes())
+                    .map_or(Some(String::new()), |value| principal_in_hash_field(value, path))
             }
             Content::Set(_) => None,
         }
@@ -247,110 +279,114 @@ impl Planner<'_> {
 }
 
 /// Returns the way in which the write starts a new generation, or `None` if it changes the stored generation.
-fn succession(key: &Key<'_>, content: &Content<'_>, follows_delete: bool) -> Option<Succession> {
+fn choose_succession(
+    key: &TransactionKey<'_>,
+    content: &Content<'_>,
+    follows_delete: bool,
+) -> Option<GenerationCause> {
     let stored = &key.stored;
     match stored.live_record {
         Some(_) if !stored.is_reusable => None,
-        None if !stored.is_reusable => Some(Succession::SingleUse),
-        _ if follows_delete || stored.status == KeyStatus::LoggedOut => Some(Succession::Delete),
-        None => Some(Succession::Recreation),
+        None if !stored.is_reusable => Some(GenerationCause::SingleUse),
+        _ if follows_delete || stored.status == KeyStatus::LoggedOut => Some(GenerationCause::Delete),
+        None => Some(GenerationCause::Recreation),
         Some(record) => {
             // Removed fields leave markers that other regions need, and so does replacing large content.
             // Compact the record once the markers take too much space.
             let is_string = matches!(content, Content::String(_));
             if record.len() <= GARBAGE_BYTES_MAX
                 || !key.edits.is_written
-                || is_string && !has_markers(key, record)
+                || is_string && !has_excess_markers(key, record)
             {
                 return None;
             }
-            let needed = content.bytes() + content.overhead_bytes() + key.name.len();
+            let live_bytes = content.size_bytes() + content.overhead_bytes() + key.name.len();
             let has_garbage = is_string
                 || key.edits.is_replaced
-                || record.len() > needed + GARBAGE_BYTES_MAX + removed_bytes(key, record);
-            has_garbage.then_some(Succession::Compaction)
+                || record.len() > live_bytes + GARBAGE_BYTES_MAX + changed_field_bytes(key, record);
+            has_garbage.then_some(GenerationCause::Compaction)
         }
     }
 }
 
 /// Returns whether the record of a string key has more than `GARBAGE_BYTES_MAX` of markers for removed
 /// members or fields.
-fn has_markers(key: &Key<'_>, record: &Bytes) -> bool {
-    (key.stored.layout.is_mixed || key.edits.is_replaced)
-        && record.len() > stored_bytes(record, |_| true) + GARBAGE_BYTES_MAX
+fn has_excess_markers(key: &TransactionKey<'_>, record: &Bytes) -> bool {
+    (key.stored.layout.needs_full_diff || key.edits.is_replaced)
+        && record.len() > sum_attribute_bytes(record, |_| true) + GARBAGE_BYTES_MAX
 }
 
 /// Returns the stored size of the fields that this write overwrites or removes, in bytes. Those fields do not
 /// count as garbage yet.
-fn removed_bytes(key: &Key<'_>, record: &Bytes) -> usize {
-    stored_bytes(record, |name| key.edits.touched.contains(name.as_bytes()))
+fn changed_field_bytes(key: &TransactionKey<'_>, record: &Bytes) -> usize {
+    sum_attribute_bytes(record, |name| key.edits.changed_names.contains(name.as_bytes()))
 }
 
-fn stored_bytes(record: &Bytes, counts: impl Fn(&str) -> bool) -> usize {
+fn sum_attribute_bytes(record: &Bytes, is_included: impl Fn(&str) -> bool) -> usize {
     let mut bytes = 0;
-    each_entry(record, |entry| match entry {
-        Entry::Attribute(name, value) if counts(name) => bytes += name.len() + value.bytes.len(),
+    for_each_entry(record, |entry| match entry {
+        ContentEntry::Attribute(name, value) if is_included(name) => bytes += name.len() + value.bytes.len(),
         _ => {}
     });
     bytes
 }
 
-fn each_entry<'r>(record: &'r Bytes, found: impl FnMut(Entry<'r>)) {
+fn for_each_entry<'r>(record: &'r Bytes, visit: impl FnMut(ContentEntry<'r>)) {
     let read = SessionView::open(record, &DecodeLimits::default())
-        .and_then(|mut view| view.entries(&[""; 0], found));
+        .and_then(|mut view| view.for_each_entry(&[""; 0], visit));
     debug_assert!(read.is_ok(), "the same record was read when the key was opened");
 }
 
 /// Returns the changes that write all of `content`, without removing anything from the record.
-fn whole(content: Content<'_>, merges_json: bool) -> Changes {
+fn full_content_changes(content: Content<'_>, merges_json: bool) -> Changes {
     match content {
-        Content::Set(members) => set_changes(members.into_iter().collect(), Vec::new()),
+        Content::Set(members) => set_member_changes(members.into_iter().collect(), Vec::new()),
         content => Changes { set_attributes: content.into_attributes(merges_json), ..Changes::default() },
     }
 }
 
 /// Returns the changes that turn the stored content into `content`. Unchanged fields are omitted, so that
 /// concurrent changes from other regions survive.
-fn difference(key: &Key<'_>, content: Content<'_>, merges_json: bool) -> Changes {
-    let touched = key.edits.touched.iter();
+fn incremental_changes(key: &TransactionKey<'_>, content: Content<'_>, merges_json: bool) -> Changes {
+    let touched = key.edits.changed_names.iter();
     match content {
         _ if !key.edits.is_written => Changes::default(),
-        content if key.edits.is_replaced || key.stored.layout.is_mixed || merges_json => {
-            replacement(key, Some(content), merges_json)
+        content if key.edits.is_replaced || key.stored.layout.needs_full_diff || merges_json => {
+            replacement_changes(key, Some(content), merges_json)
         }
-        Content::String(_) => whole(content, false),
+        Content::String(_) => full_content_changes(content, false),
         Content::Hash(fields) => {
             let mut changes = Changes::default();
             for field in touched {
                 match fields.get(&**field) {
-                    Some(value) => changes.set_attributes.push(attribute(field, value)),
-                    None => changes.remove_attributes.push(name_of(field)),
+                    Some(value) => changes.set_attributes.push(field_to_attribute(field, value)),
+                    None => changes.remove_attributes.push(field_to_attribute_name(field)),
                 }
             }
             changes
         }
         Content::Set(members) => {
             let (add, remove) = touched.cloned().partition(|member| members.contains(member));
-            set_changes(add, remove)
+            set_member_changes(add, remove)
         }
     }
 }
 
 /// Returns the changes that replace all of the record's content. JSON members whose values are unchanged are
 /// omitted.
-fn replacement(key: &Key<'_>, content: Option<Content<'_>>, merges_json: bool) -> Changes {
+fn replacement_changes(key: &TransactionKey<'_>, content: Option<Content<'_>>, merges_json: bool) -> Changes {
     let mut attributes = BTreeMap::new();
-    let mut members = Members::new();
+    let mut members = SetMembers::new();
     if let Some(record) = key.stored.live_record {
-        each_entry(record, |entry| match entry {
-            Entry::Attribute(name, value) if name != KEY => {
+        for_each_entry(record, |entry| match entry {
+            ContentEntry::Attribute(name, value) if name != KEY_NAME_ATTRIBUTE => {
                 attributes.insert(name, (value.kind, value.bytes));
             }
-            Entry::Set(SET, present) => members = present.into_iter().collect(),
+            ContentEntry::Set(SET_FIELD, present) => members = present.into_iter().collect(),
             _ => {}
         });
     }
-    let mut changes = content.map(|content| whole(content, merges_json)).unwrap_or_default();
+    let mut changes = content.map(|content| full_content_changes(content, merges_json)).unwrap_or_default();
     // This also removes every new attribute from `attributes`, which leaves only the stored attributes that
     // must be deleted.
     changes.set_attributes.retain(|(name, value)| {
@@ -362,22 +398,23 @@ fn replacement(key: &Key<'_>, content: Option<Content<'_>>, merges_json: bool) -
     for member in &add {
         members.remove(member);
     }
-    Changes { change_sets: set_changes(add, members.into_iter().collect()).change_sets, ..changes }
+    Changes { change_sets: set_member_changes(add, members.into_iter().collect()).change_sets, ..changes }
 }
 
-fn set_changes(add: Vec<Bytes>, remove: Vec<Bytes>) -> Changes {
-    let change = (!add.is_empty() || !remove.is_empty()).then(|| SetChange { name: SET.into(), add, remove });
+fn set_member_changes(add: Vec<Bytes>, remove: Vec<Bytes>) -> Changes {
+    let change =
+        (!add.is_empty() || !remove.is_empty()).then(|| SetChange { name: SET_FIELD.into(), add, remove });
     Changes { change_sets: change.into_iter().collect(), ..Changes::default() }
 }
 
 /// Returns the login to write if `principal` differs from the user that the record stores.
-fn login(key: &Key<'_>, principal: Option<String>) -> Option<AuthBlock> {
-    auth(key, principal.filter(|name| name != key.stored.principal)?)
+fn login_if_changed(key: &TransactionKey<'_>, principal: Option<String>) -> Option<AuthBlock> {
+    build_auth_block(key, principal.filter(|name| name != key.stored.principal)?)
 }
 
 /// Builds the login for `principal`, where an empty name means that nobody is logged in. Returns `None` if
 /// the name is not a valid principal.
-fn auth(key: &Key<'_>, principal: String) -> Option<AuthBlock> {
+fn build_auth_block(key: &TransactionKey<'_>, principal: String) -> Option<AuthBlock> {
     (principal.is_empty() || check_principal(&principal).is_ok()).then(|| AuthBlock {
         level: u32::from(!principal.is_empty()),
         principal: principal.into(),

@@ -2,8 +2,8 @@
 //!
 //! This module is pure: it uses no clock, randomness or I/O.
 
-mod read;
+mod parser;
 mod reply;
 
-pub(super) use read::{Limits, Parts, Reader};
-pub(super) use reply::{Reply, Version};
+pub(super) use parser::{CommandLimits, CommandReader, RawCommand};
+pub(super) use reply::{ProtocolVersion, Reply};

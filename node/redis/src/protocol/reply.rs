@@ -8,19 +8,19 @@ use bytes::{BufMut, Bytes};
 
 /// The RESP version that a connection uses.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Version {
+pub(crate) enum ProtocolVersion {
     /// RESP2, which a connection uses until the client sends `HELLO 3`.
     #[default]
-    Two,
+    Resp2,
     /// RESP3, which adds types such as maps, sets and push messages.
-    Three,
+    Resp3,
 }
 
 /// A reply to a Redis client, independent of the protocol version.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Reply {
     /// A simple string, such as `OK`.
-    Word(Cow<'static, str>),
+    SimpleString(Cow<'static, str>),
     /// An error message. It starts with an uppercase error code, which clients use to classify it.
     Error(String),
     Integer(i64),
@@ -34,7 +34,7 @@ pub(crate) enum Reply {
     /// A map. RESP2 encodes it as an array of alternating names and values.
     Map(Vec<(Reply, Reply)>),
     /// Human-readable text, such as the `INFO` reply. RESP2 encodes it as a bulk string.
-    Text(String),
+    VerbatimString(String),
     /// An unordered set. RESP2 encodes it as an array.
     Set(Vec<Reply>),
     /// An out-of-band message, such as a pub/sub message. RESP2 encodes it as an array.
@@ -42,11 +42,11 @@ pub(crate) enum Reply {
 }
 
 impl Reply {
-    pub(crate) const OK: Self = Self::Word(Cow::Borrowed("OK"));
+    pub(crate) const OK: Self = Self::SimpleString(Cow::Borrowed("OK"));
 
     /// Creates a simple string reply from static text, which must not contain line breaks.
-    pub(crate) const fn word(word: &'static str) -> Self {
-        Self::Word(Cow::Borrowed(word))
+    pub(crate) const fn simple_string(word: &'static str) -> Self {
+        Self::SimpleString(Cow::Borrowed(word))
     }
 
     /// Creates a bulk string reply.
@@ -55,13 +55,17 @@ impl Reply {
     }
 
     /// Returns the approximate memory size of the reply, in bytes.
-    pub(crate) fn bytes(&self) -> usize {
+    pub(crate) fn memory_bytes(&self) -> usize {
         let content = match self {
             Self::Bulk(bytes) => bytes.len(),
-            Self::Word(text) => text.len(),
-            Self::Error(text) | Self::Text(text) => text.len(),
-            Self::Array(items) | Self::Set(items) | Self::Push(items) => items.iter().map(Self::bytes).sum(),
-            Self::Map(entries) => entries.iter().map(|(name, value)| name.bytes() + value.bytes()).sum(),
+            Self::SimpleString(text) => text.len(),
+            Self::Error(text) | Self::VerbatimString(text) => text.len(),
+            Self::Array(items) | Self::Set(items) | Self::Push(items) => {
+                items.iter().map(Self::memory_bytes).sum()
+            }
+            Self::Map(entries) => {
+                entries.iter().map(|(name, value)| name.memory_bytes() + value.memory_bytes()).sum()
+            }
             _ => 0,
         };
         size_of::<Self>() + content
@@ -73,59 +77,70 @@ impl Reply {
     }
 
     /// Encodes the reply in the given protocol version and appends it to `out`.
-    pub(crate) fn write(&self, version: Version, out: &mut Vec<u8>) {
+    pub(crate) fn write(&self, version: ProtocolVersion, out: &mut Vec<u8>) {
         match self {
-            Self::Word(Cow::Borrowed(word)) => put_line(out, b'+', word.as_bytes()),
+            Self::SimpleString(Cow::Borrowed(word)) => put_line(out, b'+', word.as_bytes()),
             // Replace line breaks, because text from a script or a client could otherwise inject another
             // reply.
-            Self::Word(Cow::Owned(text)) => put_line(out, b'+', text.replace(['\r', '\n'], " ").as_bytes()),
+            Self::SimpleString(Cow::Owned(text)) => {
+                put_line(out, b'+', text.replace(['\r', '\n'], " ").as_bytes())
+            }
             Self::Error(message) => put_line(out, b'-', message.replace(['\r', '\n'], " ").as_bytes()),
             Self::Integer(number) => put_number(out, b':', *number),
             Self::Bulk(bytes) => Self::write_bulk(bytes, out),
-            Self::Nil | Self::NilArray if version == Version::Three => out.put_slice(b"_\r\n"),
+            Self::Nil | Self::NilArray if version == ProtocolVersion::Resp3 => out.put_slice(b"_\r\n"),
             Self::Nil => out.put_slice(b"$-1\r\n"),
             Self::NilArray => out.put_slice(b"*-1\r\n"),
-            Self::Array(items) => put_items(out, b'*', items, version),
-            Self::Set(items) => {
-                put_items(out, if version == Version::Three { b'~' } else { b'*' }, items, version)
-            }
-            Self::Push(items) => {
-                put_items(out, if version == Version::Three { b'>' } else { b'*' }, items, version)
-            }
+            Self::Array(items) => put_aggregate(out, b'*', items, version),
+            Self::Set(items) => put_aggregate(
+                out,
+                if version == ProtocolVersion::Resp3 { b'~' } else { b'*' },
+                items,
+                version,
+            ),
+            Self::Push(items) => put_aggregate(
+                out,
+                if version == ProtocolVersion::Resp3 { b'>' } else { b'*' },
+                items,
+                version,
+            ),
             Self::Map(entries) => {
-                let (kind, items) =
-                    if version == Version::Three { (b'%', entries.len()) } else { (b'*', 2 * entries.len()) };
+                let (kind, items) = if version == ProtocolVersion::Resp3 {
+                    (b'%', entries.len())
+                } else {
+                    (b'*', 2 * entries.len())
+                };
                 put_number(out, kind, items);
                 for (name, value) in entries {
                     name.write(version, out);
                     value.write(version, out);
                 }
             }
-            Self::Text(text) if version == Version::Three => {
+            Self::VerbatimString(text) if version == ProtocolVersion::Resp3 => {
                 put_bulk(out, b'=', &[b"txt:", text.as_bytes()].concat());
             }
-            Self::Text(text) => put_bulk(out, b'$', text.as_bytes()),
+            Self::VerbatimString(text) => put_bulk(out, b'$', text.as_bytes()),
         }
     }
 }
 
-fn put_items(out: &mut Vec<u8>, kind: u8, items: &[Reply], version: Version) {
-    put_number(out, kind, items.len());
+fn put_aggregate(out: &mut Vec<u8>, type_byte: u8, items: &[Reply], version: ProtocolVersion) {
+    put_number(out, type_byte, items.len());
     items.iter().for_each(|item| item.write(version, out));
 }
 
-fn put_number(out: &mut Vec<u8>, kind: u8, number: impl itoa::Integer) {
-    put_line(out, kind, itoa::Buffer::new().format(number).as_bytes());
+fn put_number(out: &mut Vec<u8>, type_byte: u8, number: impl itoa::Integer) {
+    put_line(out, type_byte, itoa::Buffer::new().format(number).as_bytes());
 }
 
-fn put_line(out: &mut Vec<u8>, kind: u8, line: &[u8]) {
-    out.push(kind);
+fn put_line(out: &mut Vec<u8>, type_byte: u8, line: &[u8]) {
+    out.push(type_byte);
     out.put_slice(line);
     out.put_slice(b"\r\n");
 }
 
-fn put_bulk(out: &mut Vec<u8>, kind: u8, bytes: &[u8]) {
-    put_number(out, kind, bytes.len());
+fn put_bulk(out: &mut Vec<u8>, type_byte: u8, bytes: &[u8]) {
+    put_number(out, type_byte, bytes.len());
     out.put_slice(bytes);
     out.put_slice(b"\r\n");
 }
@@ -134,24 +149,33 @@ fn put_bulk(out: &mut Vec<u8>, kind: u8, bytes: &[u8]) {
 mod tests {
     use super::*;
 
-    fn written(reply: &Reply, version: Version) -> String {
+    fn encode_to_string(reply: &Reply, version: ProtocolVersion) -> String {
         let mut out = Vec::new();
         reply.write(version, &mut out);
         String::from_utf8(out).unwrap()
     }
 
     #[test]
-    fn each_version_has_its_own_forms() {
+    fn encodes_replies_in_resp2_and_resp3() {
         let map = Reply::Map(vec![(Reply::bulk("a"), Reply::Integer(-1))]);
-        let all = Reply::Array(vec![Reply::OK, Reply::Nil, map, Reply::Text("x\ny".into()), Reply::bulk("")]);
+        let all = Reply::Array(vec![
+            Reply::OK,
+            Reply::Nil,
+            map,
+            Reply::VerbatimString("x\ny".into()),
+            Reply::bulk(""),
+        ]);
         let two = "*5\r\n+OK\r\n$-1\r\n*2\r\n$1\r\na\r\n:-1\r\n$3\r\nx\ny\r\n$0\r\n\r\n";
         let three = "*5\r\n+OK\r\n_\r\n%1\r\n$1\r\na\r\n:-1\r\n=7\r\ntxt:x\ny\r\n$0\r\n\r\n";
-        assert_eq!(written(&all, Version::Two), two);
-        assert_eq!(written(&all, Version::Three), three);
+        assert_eq!(encode_to_string(&all, ProtocolVersion::Resp2), two);
+        assert_eq!(encode_to_string(&all, ProtocolVersion::Resp3), three);
     }
 
     #[test]
-    fn an_error_is_one_line() {
-        assert_eq!(written(&Reply::Error("ERR a\r\n+OK".into()), Version::Two), "-ERR a  +OK\r\n");
+    fn replaces_line_breaks_in_errors() {
+        assert_eq!(
+            encode_to_string(&Reply::Error("ERR a\r\n+OK".into()), ProtocolVersion::Resp2),
+            "-ERR a  +OK\r\n"
+        );
     }
 }

@@ -12,21 +12,21 @@
 
 use sojourn_config::AfterDelete;
 
-use super::shape::{
-    UUID_LEN, contains, is_base64url, is_id, is_lower_alphanumeric, is_lower_hex, is_uuid, split_tail,
+use super::id_format::{
+    UUID_LEN, contains, has_id_format, is_base64url, is_lower_alphanumeric, is_lower_hex, is_uuid, split_tail,
 };
 
 /// The number of bytes at the start of a value that are searched for a library's signature.
-const SIGNATURE_WINDOW: usize = 1024;
+const SIGNATURE_WINDOW_BYTES: usize = 1024;
 /// The minimum length of the ID that a key must end with to be recognized by a signature in its value.
-const SIGNED_ID_LEN_MIN: usize = 24;
+const SIGNATURE_ID_LEN_MIN: usize = 24;
 
 const EXPRESS_PREFIX: &[u8] = b"sess:";
 const SPRING_PREFIX: &[u8] = b"spring:session:sessions:";
 
 /// A session library with a built-in rule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Library {
+pub(super) enum SessionLibrary {
     Aiohttp,
     AspNetTickets,
     BetterAuth,
@@ -47,10 +47,10 @@ pub(super) enum Library {
     Symfony,
 }
 
-impl Library {
+impl SessionLibrary {
     /// Identifies the library that wrote a key. `value` is empty if it is unknown or not a string.
     pub(super) fn detect(name: &[u8], value: &[u8]) -> Option<Self> {
-        by_prefix(name).or_else(|| by_suffix(name)).or_else(|| by_signature(name, value))
+        detect_by_prefix(name).or_else(|| detect_by_suffix(name)).or_else(|| detect_by_signature(name, value))
     }
 
     pub(super) fn logout_rule(self) -> AfterDelete {
@@ -77,24 +77,27 @@ impl Library {
 }
 
 /// Detects the libraries whose keys consist of a fixed prefix and an ID.
-fn by_prefix(name: &[u8]) -> Option<Library> {
-    let is = |prefix: &[u8], fits: fn(&[u8]) -> bool| name.strip_prefix(prefix).is_some_and(fits);
-    if is(EXPRESS_PREFIX, |id| is_id(id, 32, is_base64url)) {
-        Some(Library::Express)
-    } else if is(b"session:", |id| is_id(id, 43, is_base64url) || is_id(id, 32, is_base64url)) {
-        Some(Library::Flask)
-    } else if is(b"PHPREDIS_SESSION:", is_php_id) {
-        Some(Library::Php)
-    } else if is(b"koa:sess:", |id| is_id(id, 32, is_base64url)) {
-        Some(Library::Koa)
-    } else if is(b"scs:session:", |id| is_id(id, 43, is_base64url)) {
-        Some(Library::Scs)
-    } else if is(b"AIOHTTP_SESSION_", |id| is_id(id, 32, is_lower_hex)) {
-        Some(Library::Aiohttp)
-    } else if is(b"sf_s", is_default_php_id) {
-        Some(Library::Symfony)
-    } else if is(b"sess_", is_default_php_id) {
-        Some(Library::Magento)
+fn detect_by_prefix(name: &[u8]) -> Option<SessionLibrary> {
+    let has_format =
+        |prefix: &[u8], is_valid_id: fn(&[u8]) -> bool| name.strip_prefix(prefix).is_some_and(is_valid_id);
+    if has_format(EXPRESS_PREFIX, |id| has_id_format(id, 32, is_base64url)) {
+        Some(SessionLibrary::Express)
+    } else if has_format(b"session:", |id| {
+        has_id_format(id, 43, is_base64url) || has_id_format(id, 32, is_base64url)
+    }) {
+        Some(SessionLibrary::Flask)
+    } else if has_format(b"PHPREDIS_SESSION:", is_php_id) {
+        Some(SessionLibrary::Php)
+    } else if has_format(b"koa:sess:", |id| has_id_format(id, 32, is_base64url)) {
+        Some(SessionLibrary::Koa)
+    } else if has_format(b"scs:session:", |id| has_id_format(id, 43, is_base64url)) {
+        Some(SessionLibrary::Scs)
+    } else if has_format(b"AIOHTTP_SESSION_", |id| has_id_format(id, 32, is_lower_hex)) {
+        Some(SessionLibrary::Aiohttp)
+    } else if has_format(b"sf_s", is_default_php_id) {
+        Some(SessionLibrary::Symfony)
+    } else if has_format(b"sess_", is_default_php_id) {
+        Some(SessionLibrary::Magento)
     } else {
         None
     }
@@ -115,25 +118,25 @@ fn is_default_php_id(id: &[u8]) -> bool {
 
 /// Detects the libraries whose keys start with an application-defined prefix, and end with a fixed marker and
 /// an ID.
-fn by_suffix(name: &[u8]) -> Option<Library> {
-    let is = |marker: &[u8], len: usize, fits: fn(&[u8]) -> bool| {
-        split_tail(name, len).is_some_and(|(head, id)| head.ends_with(marker) && fits(id))
+fn detect_by_suffix(name: &[u8]) -> Option<SessionLibrary> {
+    let has_format = |marker: &[u8], len: usize, is_valid_id: fn(&[u8]) -> bool| {
+        split_tail(name, len).is_some_and(|(head, id)| head.ends_with(marker) && is_valid_id(id))
     };
     let is_lowercase_id: fn(&[u8]) -> bool = |id| id.iter().all(is_lower_alphanumeric);
-    if is(b":django.contrib.sessions.cache", 32, is_lowercase_id)
-        || is(b":django.contrib.sessions.cached_db", 32, is_lowercase_id)
+    if has_format(b":django.contrib.sessions.cache", 32, is_lowercase_id)
+        || has_format(b":django.contrib.sessions.cached_db", 32, is_lowercase_id)
     {
-        Some(Library::Django)
-    } else if is(b":sessions:", UUID_LEN, is_uuid) {
-        Some(Library::Spring)
-    } else if is(b"AuthSessionStore-", UUID_LEN, is_uuid) {
-        Some(Library::AspNetTickets)
-    } else if is(b":MWSession:", 32, is_lowercase_id) {
-        Some(Library::MediaWiki)
-    } else if is_rack(name) {
-        Some(Library::Rack)
-    } else if is_laravel(name) {
-        Some(Library::Laravel)
+        Some(SessionLibrary::Django)
+    } else if has_format(b":sessions:", UUID_LEN, is_uuid) {
+        Some(SessionLibrary::Spring)
+    } else if has_format(b"AuthSessionStore-", UUID_LEN, is_uuid) {
+        Some(SessionLibrary::AspNetTickets)
+    } else if has_format(b":MWSession:", 32, is_lowercase_id) {
+        Some(SessionLibrary::MediaWiki)
+    } else if is_rack_key(name) {
+        Some(SessionLibrary::Rack)
+    } else if is_laravel_key(name) {
+        Some(SessionLibrary::Laravel)
     } else {
         None
     }
@@ -141,7 +144,7 @@ fn by_suffix(name: &[u8]) -> Option<Library> {
 
 /// Returns whether `name` is a Rack session key, such as `shop:2::` followed by the SHA-256 of the ID. The
 /// `2` is Rack's ID version, so it must not be part of `v2` or `42`.
-fn is_rack(name: &[u8]) -> bool {
+fn is_rack_key(name: &[u8]) -> bool {
     let Some((head, digest)) = split_tail(name, 64) else { return false };
     let Some(namespace) = head.strip_suffix(b"2::") else { return false };
     let is_version =
@@ -151,7 +154,7 @@ fn is_rack(name: &[u8]) -> bool {
 
 /// Returns whether `name` is a Laravel session key. Such a key consists of a database prefix
 /// (`shop_database_`), a cache prefix (`shop_cache:`, or empty in Laravel 11), and 40 letters and digits.
-fn is_laravel(name: &[u8]) -> bool {
+fn is_laravel_key(name: &[u8]) -> bool {
     let Some((head, id)) = split_tail(name, 40) else { return false };
     let Some((b':' | b'_' | b'-', prefix)) = head.split_last() else { return false };
     let prefix = prefix.strip_suffix(b"_").unwrap_or(prefix);
@@ -164,21 +167,21 @@ fn is_laravel(name: &[u8]) -> bool {
 }
 
 /// Detects a library under any key prefix, by the structure of the JSON that it writes.
-fn by_signature(name: &[u8], value: &[u8]) -> Option<Library> {
+fn detect_by_signature(name: &[u8], value: &[u8]) -> Option<SessionLibrary> {
     if !value.starts_with(b"{") {
         return None;
     }
-    let (_, id) = split_tail(name, SIGNED_ID_LEN_MIN)?;
+    let (_, id) = split_tail(name, SIGNATURE_ID_LEN_MIN)?;
     if !id.iter().all(is_base64url) {
         return None;
     }
-    let start = value.get(..SIGNATURE_WINDOW).unwrap_or(value);
+    let start = value.get(..SIGNATURE_WINDOW_BYTES).unwrap_or(value);
     if has_express_cookie(start) {
-        Some(Library::Express)
+        Some(SessionLibrary::Express)
     } else if has_koa_expiry(value) {
-        Some(Library::Koa)
-    } else if has_own_token(name, start) {
-        Some(Library::BetterAuth)
+        Some(SessionLibrary::Koa)
+    } else if has_better_auth_token(name, start) {
+        Some(SessionLibrary::BetterAuth)
     } else {
         None
     }
@@ -195,23 +198,25 @@ fn has_express_cookie(value: &[u8]) -> bool {
 /// `_session` for a cookie without an expiry.
 fn has_koa_expiry(value: &[u8]) -> bool {
     let Some(members) = value.strip_suffix(b"}") else { return false };
-    let before_max_age = strip_number(members).strip_suffix(br#","_maxAge":"#);
-    before_max_age.is_some_and(|rest| strip_number(rest).ends_with(br#""_expire":"#))
+    let before_max_age = strip_trailing_digits(members).strip_suffix(br#","_maxAge":"#);
+    before_max_age.is_some_and(|rest| strip_trailing_digits(rest).ends_with(br#""_expire":"#))
         || members.ends_with(br#","_session":true"#)
 }
 
-fn strip_number(text: &[u8]) -> &[u8] {
+fn strip_trailing_digits(text: &[u8]) -> &[u8] {
     let digits = text.iter().rev().take_while(|byte| byte.is_ascii_digit()).count();
     &text[..text.len() - digits]
 }
 
 /// Returns whether `value` is a Better Auth session, which contains the same token that ends the key's name.
-fn has_own_token(name: &[u8], value: &[u8]) -> bool {
-    const MEMBER: &[u8] = br#""token":""#;
+fn has_better_auth_token(name: &[u8], value: &[u8]) -> bool {
+    const TOKEN_MEMBER_PREFIX: &[u8] = br#""token":""#;
     const TOKEN_LEN: usize = 32;
     let Some(session) = value.strip_prefix(br#"{"session":{"#) else { return false };
     let Some((_, token)) = split_tail(name, TOKEN_LEN) else { return false };
-    session.windows(MEMBER.len() + TOKEN_LEN).any(|window| window.strip_prefix(MEMBER) == Some(token))
+    session
+        .windows(TOKEN_MEMBER_PREFIX.len() + TOKEN_LEN)
+        .any(|window| window.strip_prefix(TOKEN_MEMBER_PREFIX) == Some(token))
 }
 
 /// The paths at which Passport, Django and Spring Security store the logged-in user.
@@ -232,10 +237,10 @@ impl PrincipalPaths {
     }
 
     pub(super) fn get(&self, name: &[u8], value: &[u8]) -> &[String] {
-        match Library::detect(name, value) {
-            Some(Library::Express) => &self.passport,
-            Some(Library::Django) => &self.django,
-            Some(Library::Spring) => &self.spring,
+        match SessionLibrary::detect(name, value) {
+            Some(SessionLibrary::Express) => &self.passport,
+            Some(SessionLibrary::Django) => &self.django,
+            Some(SessionLibrary::Spring) => &self.spring,
             // A default prefix is enough here, because extracting a user never discards a write. A global
             // logout must also find sessions with custom IDs.
             _ if name.starts_with(EXPRESS_PREFIX) => &self.passport,

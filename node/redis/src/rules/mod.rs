@@ -8,68 +8,72 @@
 
 mod builtin;
 mod families;
-mod shape;
+mod id_format;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use self::families::Families;
+pub(crate) use self::families::KeyFamilyCounter;
 
 use sojourn_config::{AfterDelete, PrefixConfig};
 
-use self::builtin::{Library, PrincipalPaths};
+use self::builtin::{PrincipalPaths, SessionLibrary};
 
 /// The per-key settings from the `[[redis.prefix]]` sections, with the built-in rules as a fallback.
-pub(crate) struct Rules {
-    after_delete: ByPrefix<AfterDelete>,
-    json: ByPrefix<bool>,
-    principal: ByPrefix<Vec<String>>,
-    listed: ByPrefix<bool>,
-    builtin_principals: PrincipalPaths,
+pub(crate) struct KeyRules {
+    logout_rules: PrefixTable<AfterDelete>,
+    json_merging: PrefixTable<bool>,
+    principal_paths: PrefixTable<Vec<String>>,
+    listed: PrefixTable<bool>,
+    builtin_principal_paths: PrincipalPaths,
 }
 
-impl Rules {
+impl KeyRules {
     pub(crate) fn new(configured: &[PrefixConfig]) -> Self {
         Self {
-            after_delete: ByPrefix::new(configured, |prefix| prefix.after_delete),
-            json: ByPrefix::new(configured, |prefix| prefix.json),
-            principal: ByPrefix::new(configured, |prefix| prefix.principal.as_deref().map(split_path)),
-            listed: ByPrefix::new(configured, |prefix| Some(prefix.listed)),
-            builtin_principals: PrincipalPaths::new(),
+            logout_rules: PrefixTable::new(configured, |prefix| prefix.after_delete),
+            json_merging: PrefixTable::new(configured, |prefix| prefix.json),
+            principal_paths: PrefixTable::new(configured, |prefix| {
+                prefix.principal.as_deref().map(split_path)
+            }),
+            listed: PrefixTable::new(configured, |prefix| Some(prefix.listed)),
+            builtin_principal_paths: PrincipalPaths::new(),
         }
     }
 
     /// Returns the logout rule for a key, based only on its name. This runs on every read, so it must not
     /// allocate.
     pub(crate) fn logout_rule(&self, name: &[u8]) -> AfterDelete {
-        self.logout_rule_for(name, &[])
+        self.logout_rule_for_value(name, &[])
     }
 
     /// Returns the logout rule for a string key, based on its name and on any session library signature in
     /// its value.
-    pub(crate) fn logout_rule_for(&self, name: &[u8], value: &[u8]) -> AfterDelete {
-        match self.after_delete.get(name) {
+    pub(crate) fn logout_rule_for_value(&self, name: &[u8], value: &[u8]) -> AfterDelete {
+        match self.logout_rules.get(name) {
             Some(configured) => *configured,
-            None => Library::detect(name, value).map_or(AfterDelete::Always, Library::logout_rule),
+            None => {
+                SessionLibrary::detect(name, value).map_or(AfterDelete::Always, SessionLibrary::logout_rule)
+            }
         }
     }
 
     /// Returns whether a configured prefix sets the key's logout rule, even if it sets the rule to `always`.
     pub(crate) fn has_configured_rule(&self, name: &[u8]) -> bool {
-        self.after_delete.get(name).is_some()
+        self.logout_rules.get(name).is_some()
     }
 
     /// Returns whether the key's JSON members are merged individually across regions. No built-in rule
     /// enables this.
     pub(crate) fn merges_json(&self, name: &[u8]) -> bool {
-        self.json.get(name).is_some_and(|merges| *merges)
+        self.json_merging.get(name).is_some_and(|merges| *merges)
     }
 
     /// Returns the path to the user name in the key's content, or an empty path if none is known. The first
     /// element names a top-level member or a hash field. `value` is `None` for a hash.
     pub(crate) fn principal_path(&self, name: &[u8], value: Option<&[u8]>) -> &[String] {
-        match self.principal.get(name) {
+        match self.principal_paths.get(name) {
             Some(configured) => configured,
-            None => self.builtin_principals.get(name, value.unwrap_or_default()),
+            None => self.builtin_principal_paths.get(name, value.unwrap_or_default()),
         }
     }
 
@@ -95,9 +99,9 @@ impl Rules {
 }
 
 /// The values of one setting by key prefix, in configuration order.
-struct ByPrefix<T>(Vec<(String, T)>);
+struct PrefixTable<T>(Vec<(String, T)>);
 
-impl<T> ByPrefix<T> {
+impl<T> PrefixTable<T> {
     fn new(configured: &[PrefixConfig], setting: impl Fn(&PrefixConfig) -> Option<T>) -> Self {
         let entry = |prefix: &PrefixConfig| Some((prefix.starts_with.clone(), setting(prefix)?));
         Self(configured.iter().filter_map(entry).collect())

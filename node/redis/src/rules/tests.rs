@@ -2,112 +2,114 @@ use sojourn_config::AfterDelete::{Always, IfSeenAbsent, Never};
 
 use super::*;
 
-const BASE64_32: &str = "x7Q-k_ZpL0aa-9RtY_3mNw2BvC5dEf8G";
-const BASE64_43: &str = "x7Q-k_ZpL0aa-9RtY_3mNw2BvC5dEf8GhJ1kLm4nPq6";
-const LOWER_26: &str = "1p2h9tq8f0aj5e7k3m4n6r8s0u";
-const LOWER_32: &str = "1p2h9tq8f0aj5e7k3m4n6r8s0uv2c4d6";
-const HEX_32: &str = "9f86d081884c7d659a2feaa0c55ad015";
-const MIXED_40: &str = "SoM4aAyL4H0CdxyHXFtkY14O47D3PqUY9f4FtVgF";
+const BASE64_ID_32: &str = "x7Q-k_ZpL0aa-9RtY_3mNw2BvC5dEf8G";
+const BASE64_ID_43: &str = "x7Q-k_ZpL0aa-9RtY_3mNw2BvC5dEf8GhJ1kLm4nPq6";
+const LOWERCASE_ID_26: &str = "1p2h9tq8f0aj5e7k3m4n6r8s0u";
+const LOWERCASE_ID_32: &str = "1p2h9tq8f0aj5e7k3m4n6r8s0uv2c4d6";
+const HEX_ID_32: &str = "9f86d081884c7d659a2feaa0c55ad015";
+const MIXED_CASE_ID_40: &str = "SoM4aAyL4H0CdxyHXFtkY14O47D3PqUY9f4FtVgF";
 const SHA1: &str = "da39a3ee5e6b4b0d3255bfef95601890afd80709";
 const SHA256: &str = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
 const UUID: &str = "0b5b0a3e-3a0c-4f0b-9e0a-6d1c1c1c1c1c";
-const EXPRESS: &str = r#"{"cookie":{"originalMaxAge":null,"expires":null,"path":"/"},"user":"ada"}"#;
+const EXPRESS_SESSION_JSON: &str =
+    r#"{"cookie":{"originalMaxAge":null,"expires":null,"path":"/"},"user":"ada"}"#;
 
 const SESSION_KEYS: [(&str, &str, AfterDelete); 27] = [
-    ("sess:", BASE64_32, Never),
-    ("koa:sess:", BASE64_32, Never),
-    ("session:", BASE64_43, Never),
-    ("session:", BASE64_32, Never),
-    ("scs:session:", BASE64_43, Never),
-    ("AIOHTTP_SESSION_", HEX_32, Never),
-    (":1:django.contrib.sessions.cache", LOWER_32, Never),
-    ("shop:2:django.contrib.sessions.cache", LOWER_32, Never),
-    (":1:django.contrib.sessions.cached_db", LOWER_32, Never),
+    ("sess:", BASE64_ID_32, Never),
+    ("koa:sess:", BASE64_ID_32, Never),
+    ("session:", BASE64_ID_43, Never),
+    ("session:", BASE64_ID_32, Never),
+    ("scs:session:", BASE64_ID_43, Never),
+    ("AIOHTTP_SESSION_", HEX_ID_32, Never),
+    (":1:django.contrib.sessions.cache", LOWERCASE_ID_32, Never),
+    ("shop:2:django.contrib.sessions.cache", LOWERCASE_ID_32, Never),
+    (":1:django.contrib.sessions.cached_db", LOWERCASE_ID_32, Never),
     ("spring:session:sessions:", UUID, Never),
     ("shop:sessions:", UUID, Never),
     ("shop:AuthSessionStore-", UUID, Never),
     ("2::", SHA256, Never),
     ("shop:session2::", SHA256, Never),
     ("shop:_session_id:2::", SHA256, Never),
-    ("PHPREDIS_SESSION:", LOWER_26, IfSeenAbsent),
+    ("PHPREDIS_SESSION:", LOWERCASE_ID_26, IfSeenAbsent),
     ("PHPREDIS_SESSION:", "00000000000000000000000007", IfSeenAbsent),
     ("PHPREDIS_SESSION:", "Ab,3-x9QAb,3-x9QAb,3-x9Q", IfSeenAbsent),
-    ("sf_s", HEX_32, IfSeenAbsent),
-    ("sess_", LOWER_26, IfSeenAbsent),
-    ("wiki:MWSession:", LOWER_32, IfSeenAbsent),
-    ("shop_database_shop_cache:", MIXED_40, IfSeenAbsent),
-    ("shop_database_shop_cache_", MIXED_40, IfSeenAbsent),
-    ("shop_database_shop_cache_:", MIXED_40, IfSeenAbsent),
-    ("shop-database-shop-cache-", MIXED_40, IfSeenAbsent),
-    ("shop_database_", MIXED_40, IfSeenAbsent),
-    ("shop-database-", MIXED_40, IfSeenAbsent),
+    ("sf_s", HEX_ID_32, IfSeenAbsent),
+    ("sess_", LOWERCASE_ID_26, IfSeenAbsent),
+    ("wiki:MWSession:", LOWERCASE_ID_32, IfSeenAbsent),
+    ("shop_database_shop_cache:", MIXED_CASE_ID_40, IfSeenAbsent),
+    ("shop_database_shop_cache_", MIXED_CASE_ID_40, IfSeenAbsent),
+    ("shop_database_shop_cache_:", MIXED_CASE_ID_40, IfSeenAbsent),
+    ("shop-database-shop-cache-", MIXED_CASE_ID_40, IfSeenAbsent),
+    ("shop_database_", MIXED_CASE_ID_40, IfSeenAbsent),
+    ("shop-database-", MIXED_CASE_ID_40, IfSeenAbsent),
 ];
 
-fn rule(name: &str) -> AfterDelete {
-    Rules::new(&[]).logout_rule(name.as_bytes())
+fn builtin_rule(name: &str) -> AfterDelete {
+    KeyRules::new(&[]).logout_rule(name.as_bytes())
 }
 
-fn rule_for(name: &str, value: &str) -> AfterDelete {
-    Rules::new(&[]).logout_rule_for(name.as_bytes(), value.as_bytes())
+fn builtin_rule_for_value(name: &str, value: &str) -> AfterDelete {
+    KeyRules::new(&[]).logout_rule_for_value(name.as_bytes(), value.as_bytes())
 }
 
-fn prefix(starts_with: &str) -> PrefixConfig {
+fn prefix_config(starts_with: &str) -> PrefixConfig {
     PrefixConfig { starts_with: starts_with.to_owned(), ..PrefixConfig::default() }
 }
 
 #[test]
 fn session_keys_get_the_rule_of_their_library() {
     for (prefix, id, expected) in SESSION_KEYS {
-        assert_eq!(rule(&format!("{prefix}{id}")), expected, "{prefix}{id}");
+        assert_eq!(builtin_rule(&format!("{prefix}{id}")), expected, "{prefix}{id}");
     }
 }
 
 #[test]
-fn a_library_prefix_without_the_whole_shape_has_no_rule() {
+fn library_prefix_without_valid_id_has_no_rule() {
     for (prefix, id, _) in SESSION_KEYS {
         let rests = ["", "42", "123", "user:42", "otp:7"].map(str::to_owned);
         let derived = [".lock", "_LOCK", ":cart"].map(|suffix| format!("{id}{suffix}"));
         for rest in rests.into_iter().chain(derived).chain([format!("expires:{id}")]) {
-            assert_eq!(rule(&format!("{prefix}{rest}")), Always, "{prefix}{rest}");
+            assert_eq!(builtin_rule(&format!("{prefix}{rest}")), Always, "{prefix}{rest}");
         }
     }
 }
 
 #[test]
-fn lookalikes_and_libraries_that_reuse_ids_over_pools_have_no_rule() {
+fn lookalike_keys_and_id_reusing_libraries_have_no_rule() {
     let keys = [
         ("", UUID),
-        ("", MIXED_40),
-        ("shop_cache:", MIXED_40),
+        ("", MIXED_CASE_ID_40),
+        ("shop_cache:", MIXED_CASE_ID_40),
         ("shop_database_shop_cache:", SHA1),
         ("shop_database_", SHA1),
         ("assets:v2::", SHA256),
         ("session:", UUID),
-        ("_oauth2_proxy-", HEX_32),
-        ("authelia-session:", LOWER_32),
-        ("starsessions.", HEX_32),
-        ("session_", MIXED_40),
+        ("_oauth2_proxy-", HEX_ID_32),
+        ("authelia-session:", LOWERCASE_ID_32),
+        ("starsessions.", HEX_ID_32),
+        ("session_", MIXED_CASE_ID_40),
     ];
     for (prefix, id) in keys {
-        assert_eq!(rule(&format!("{prefix}{id}")), Always, "{prefix}{id}");
+        assert_eq!(builtin_rule(&format!("{prefix}{id}")), Always, "{prefix}{id}");
     }
 }
 
 #[test]
 fn a_signature_identifies_a_session_under_any_prefix() {
-    let better_auth = format!(r#"{{"session":{{"userId":"7","token":"{LOWER_32}"}},"user":{{"id":"7"}}}}"#);
+    let better_auth =
+        format!(r#"{{"session":{{"userId":"7","token":"{LOWERCASE_ID_32}"}},"user":{{"id":"7"}}}}"#);
     let sessions = [
-        (BASE64_32, EXPRESS),
+        (BASE64_ID_32, EXPRESS_SESSION_JSON),
         (UUID, r#"{"cookie":{"expires":null,"originalMaxAge":600000}}"#),
         (UUID, r#"{"user":"ada","_expire":1700000000000,"_maxAge":86400000}"#),
         (UUID, r#"{"user":"ada","_session":true}"#),
-        (LOWER_32, &better_auth),
+        (LOWERCASE_ID_32, &better_auth),
     ];
     for (id, value) in sessions {
-        assert_eq!(rule_for(id, value), Never, "{value}");
-        assert_eq!(rule_for(&format!("shop:{id}"), value), Never, "{value}");
+        assert_eq!(builtin_rule_for_value(id, value), Never, "{value}");
+        assert_eq!(builtin_rule_for_value(&format!("shop:{id}"), value), Never, "{value}");
         for name in ["sess:123", "session:user:42", &format!("shop:{id}.lock")] {
-            assert_eq!(rule_for(name, value), Always, "{name} {value}");
+            assert_eq!(builtin_rule_for_value(name, value), Always, "{name} {value}");
         }
     }
     let others = [
@@ -119,52 +121,52 @@ fn a_signature_identifies_a_session_under_any_prefix() {
         &better_auth,
     ];
     for value in others {
-        assert_eq!(rule_for(&format!("shop:{HEX_32}"), value), Always, "{value}");
+        assert_eq!(builtin_rule_for_value(&format!("shop:{HEX_ID_32}"), value), Always, "{value}");
     }
 }
 
 #[test]
-fn a_configured_logout_rule_overrides_shapes_and_signatures() {
-    let rules = Rules::new(&[
-        PrefixConfig { after_delete: Some(Always), ..prefix("sess:") },
-        PrefixConfig { after_delete: Some(Never), ..prefix("s") },
+fn configured_logout_rule_overrides_builtin_detection() {
+    let rules = KeyRules::new(&[
+        PrefixConfig { after_delete: Some(Always), ..prefix_config("sess:") },
+        PrefixConfig { after_delete: Some(Never), ..prefix_config("s") },
     ]);
-    let name = format!("sess:{BASE64_32}");
+    let name = format!("sess:{BASE64_ID_32}");
     assert_eq!(rules.logout_rule(name.as_bytes()), Always);
-    assert_eq!(rules.logout_rule_for(name.as_bytes(), EXPRESS.as_bytes()), Always);
+    assert_eq!(rules.logout_rule_for_value(name.as_bytes(), EXPRESS_SESSION_JSON.as_bytes()), Always);
     assert_eq!(rules.logout_rule(b"s:1"), Never);
     assert!(rules.has_configured_rule(name.as_bytes()));
     assert!(!rules.has_configured_rule(b"cart:1"));
 }
 
 #[test]
-fn each_setting_resolves_on_its_own() {
-    let rules = Rules::new(&[
-        PrefixConfig { listed: true, ..prefix("") },
-        PrefixConfig { json: Some(false), principal: Some(String::new()), ..prefix("sess:guest:") },
-        PrefixConfig { json: Some(true), principal: Some("user.id".to_owned()), ..prefix("sess:") },
+fn resolves_each_setting_independently() {
+    let rules = KeyRules::new(&[
+        PrefixConfig { listed: true, ..prefix_config("") },
+        PrefixConfig { json: Some(false), principal: Some(String::new()), ..prefix_config("sess:guest:") },
+        PrefixConfig { json: Some(true), principal: Some("user.id".to_owned()), ..prefix_config("sess:") },
     ]);
-    let name = format!("sess:{BASE64_32}");
+    let name = format!("sess:{BASE64_ID_32}");
     assert_eq!(rules.logout_rule(name.as_bytes()), Never);
     assert!(rules.is_listed(name.as_bytes()));
     assert!(rules.merges_json(name.as_bytes()));
     assert_eq!(rules.principal_path(name.as_bytes(), None), ["user", "id"]);
     assert!(!rules.merges_json(b"sess:guest:1"));
     assert!(rules.principal_path(b"sess:guest:1", None).is_empty());
-    assert!(!Rules::new(&[]).merges_json(name.as_bytes()));
+    assert!(!KeyRules::new(&[]).merges_json(name.as_bytes()));
 }
 
 #[test]
-fn principals_are_found_by_shape_signature_or_default_prefix() {
-    let rules = Rules::new(&[]);
+fn finds_principal_path_by_key_format_signature_or_default_prefix() {
+    let rules = KeyRules::new(&[]);
     let field = |name: &str, value: Option<&str>| {
         rules.principal_path(name.as_bytes(), value.map(str::as_bytes)).first().map(String::as_str)
     };
     assert_eq!(field("sess:1", Some("{}")), Some("passport"));
-    assert_eq!(field(&format!("shop:{BASE64_32}"), Some(EXPRESS)), Some("passport"));
-    assert_eq!(field(&format!("shop:{BASE64_32}"), Some("{}")), None);
+    assert_eq!(field(&format!("shop:{BASE64_ID_32}"), Some(EXPRESS_SESSION_JSON)), Some("passport"));
+    assert_eq!(field(&format!("shop:{BASE64_ID_32}"), Some("{}")), None);
     assert_eq!(
-        field(&format!("shop:1:django.contrib.sessions.cache{LOWER_32}"), Some("")),
+        field(&format!("shop:1:django.contrib.sessions.cache{LOWERCASE_ID_32}"), Some("")),
         Some("_auth_user_id")
     );
     assert_eq!(field(&format!("shop:sessions:{UUID}"), None), Some("sessionAttr:SPRING_SECURITY_CONTEXT"));
@@ -172,7 +174,10 @@ fn principals_are_found_by_shape_signature_or_default_prefix() {
 
 #[test]
 fn a_prefix_is_fully_listed_only_if_no_earlier_prefix_opts_out() {
-    let rules = Rules::new(&[prefix("sess:admin:"), PrefixConfig { listed: true, ..prefix("sess:") }]);
+    let rules = KeyRules::new(&[
+        prefix_config("sess:admin:"),
+        PrefixConfig { listed: true, ..prefix_config("sess:") },
+    ]);
     assert!(rules.lists_all_with_prefix(b"sess:user:"));
     assert!(!rules.lists_all_with_prefix(b"sess:"));
     assert!(!rules.lists_all_with_prefix(b"sess:admin:"));

@@ -9,29 +9,29 @@ use super::sha1_hex;
 
 /// The maximum total size of the cached scripts, in bytes. When it is exceeded the cache is cleared, and
 /// clients resend their scripts after a `NOSCRIPT` error.
-const TEXTS_BYTES_MAX: usize = 4 << 20;
+const CACHE_BYTES_MAX: usize = 4 << 20;
 
 /// The source code of the scripts that clients can run by SHA-1 hash.
 #[derive(Default)]
-pub(crate) struct Scripts(Mutex<Texts>);
+pub(crate) struct ScriptCache(Mutex<CacheEntries>);
 
 #[derive(Default)]
-struct Texts {
+struct CacheEntries {
     by_hash: HashMap<String, Bytes>,
-    bytes: usize,
+    total_bytes: usize,
 }
 
-impl Scripts {
+impl ScriptCache {
     /// Caches a script and returns its hash.
-    pub(crate) fn keep(&self, text: &Bytes) -> String {
+    pub(crate) fn insert(&self, text: &Bytes) -> String {
         let hash = sha1_hex(text);
-        let mut texts = self.0.lock();
-        if !texts.by_hash.contains_key(&hash) {
-            if texts.bytes + text.len() > TEXTS_BYTES_MAX {
-                *texts = Texts::default();
+        let mut entries = self.0.lock();
+        if !entries.by_hash.contains_key(&hash) {
+            if entries.total_bytes + text.len() > CACHE_BYTES_MAX {
+                *entries = CacheEntries::default();
             }
-            texts.bytes += text.len();
-            texts.by_hash.insert(hash.clone(), text.clone());
+            entries.total_bytes += text.len();
+            entries.by_hash.insert(hash.clone(), text.clone());
         }
         hash
     }
@@ -42,8 +42,8 @@ impl Scripts {
         self.0.lock().by_hash.get(&hash).cloned()
     }
 
-    pub(crate) fn forget(&self) {
-        *self.0.lock() = Texts::default();
+    pub(crate) fn clear(&self) {
+        *self.0.lock() = CacheEntries::default();
     }
 }
 
@@ -53,20 +53,20 @@ mod tests {
 
     #[test]
     fn scripts_are_found_by_the_hash_that_clients_compute() {
-        let scripts = Scripts::default();
-        let hash = scripts.keep(&Bytes::from_static(b"return 1"));
+        let scripts = ScriptCache::default();
+        let hash = scripts.insert(&Bytes::from_static(b"return 1"));
         assert_eq!(hash, "e0e1f9fabfc9d4800c877a703b823ac0578ff8db");
         assert_eq!(scripts.get(hash.to_uppercase().as_bytes()).unwrap(), "return 1");
-        scripts.forget();
+        scripts.clear();
         assert_eq!(scripts.get(hash.as_bytes()), None);
     }
 
     #[test]
     fn the_cache_is_bounded() {
-        let scripts = Scripts::default();
+        let scripts = ScriptCache::default();
         for number in 0..10_u8 {
-            scripts.keep(&vec![number; 1 << 20].into());
-            assert!(scripts.0.lock().bytes <= TEXTS_BYTES_MAX);
+            scripts.insert(&vec![number; 1 << 20].into());
+            assert!(scripts.0.lock().total_bytes <= CACHE_BYTES_MAX);
         }
         assert!(scripts.get(sha1_hex(&[9; 1 << 20]).as_bytes()).is_some());
     }

@@ -8,25 +8,25 @@ use std::cell::{Cell, RefCell};
 use mlua::chunk::ChunkMode;
 use mlua::{Function, Lua, LuaOptions, MultiValue, StdLib, Table, Value};
 
-use super::values::{command_argument, from_lua, to_lua};
-use super::{Deadline, MEMORY_BYTES_MAX, failure, library, limits, sha1_hex, shebang};
+use super::values::{from_lua, to_command_argument, to_lua};
+use super::{Deadline, MEMORY_BYTES_MAX, errors, library, limits, sha1_hex, shebang};
 use crate::protocol::Reply;
 
-const CALLS_MAX: usize = 10_000;
+const COMMANDS_PER_SCRIPT_MAX: usize = 10_000;
 /// The maximum size of a script's source, in bytes. Compilation cannot be interrupted, and takes quadratic
 /// time for long chains of `elseif` or `break`.
 const SOURCE_BYTES_MAX: usize = 256 << 10;
 /// The maximum heap size of a Lua state that is reused, in bytes. Dropping larger states limits both the
 /// cached compiled scripts and the garbage that counts against the next script's memory limit.
-const REUSED_BYTES_MAX: usize = 1 << 20;
+const REUSABLE_HEAP_BYTES_MAX: usize = 1 << 20;
 
 thread_local! {
     static IDLE: Cell<Option<Interpreter>> = const { Cell::new(None) };
 }
 
 /// A script's source code, with its `KEYS` and `ARGV`.
-pub(crate) struct Script<'a> {
-    pub(crate) text: &'a [u8],
+pub(crate) struct ScriptInvocation<'a> {
+    pub(crate) source: &'a [u8],
     pub(crate) keys: &'a [&'a [u8]],
     pub(crate) arguments: &'a [&'a [u8]],
 }
@@ -38,12 +38,12 @@ pub(crate) struct Script<'a> {
 /// Fails if the script exceeded a limit, in which case its writes must be discarded. An error that the script
 /// itself raises is returned as `Ok` with an error reply, and its writes are kept.
 pub(crate) fn run(
-    script: &Script<'_>,
+    script: &ScriptInvocation<'_>,
     deadline: &Deadline,
     call: &mut dyn FnMut(&[&[u8]]) -> Reply,
 ) -> Result<Reply, Reply> {
     with_interpreter(|interpreter| {
-        let function = match interpreter.compile(script.text) {
+        let function = match interpreter.compile(script.source) {
             Ok(function) => function,
             Err(invalid) => return Ok(invalid),
         };
@@ -54,21 +54,21 @@ pub(crate) fn run(
 }
 
 /// Checks that a script compiles, without running it.
-pub(crate) fn check(text: &[u8]) -> Result<(), Reply> {
+pub(crate) fn check_syntax(text: &[u8]) -> Result<(), Reply> {
     with_interpreter(|interpreter| interpreter.compile(text).map(drop))
 }
 
 fn with_interpreter<T>(task: impl FnOnce(&Interpreter) -> Result<T, Reply>) -> Result<T, Reply> {
     let interpreter = IDLE.take().map_or_else(Interpreter::new, Ok).map_err(error_reply)?;
     let outcome = task(&interpreter);
-    if interpreter.lua.used_memory() <= REUSED_BYTES_MAX {
+    if interpreter.lua.used_memory() <= REUSABLE_HEAP_BYTES_MAX {
         IDLE.set(Some(interpreter));
     }
     outcome
 }
 
 fn error_reply(error: mlua::Error) -> Reply {
-    Reply::Error(format!("ERR {}", failure::message(&error)))
+    Reply::Error(format!("ERR {}", errors::error_message(&error)))
 }
 
 struct Interpreter {
@@ -76,7 +76,7 @@ struct Interpreter {
     run_sandboxed: Function,
     /// The compiled scripts by source text. The table is on Lua's heap, so that `REUSABLE_HEAP_BYTES_MAX`
     /// limits its size.
-    compiled: Table,
+    compiled_scripts: Table,
     lua: Lua,
 }
 
@@ -87,12 +87,12 @@ impl Interpreter {
         let run_sandboxed = sandbox.call((
             library::create_all(&lua)?,
             library::create_search(&lua)?,
-            lua.create_function(failure::caught)?,
-            lua.create_function(failure::uncaught)?,
+            lua.create_function(errors::convert_caught_error)?,
+            lua.create_function(errors::handle_uncaught_error)?,
         ))?;
-        let compiled = lua.create_table()?;
+        let compiled_scripts = lua.create_table()?;
         lua.set_memory_limit(MEMORY_BYTES_MAX)?;
-        Ok(Self { run_sandboxed, compiled, lua })
+        Ok(Self { run_sandboxed, compiled_scripts, lua })
     }
 
     fn compile(&self, text: &[u8]) -> Result<Function, Reply> {
@@ -100,44 +100,48 @@ impl Interpreter {
             return Err(Reply::Error(format!("ERR a script may have at most {SOURCE_BYTES_MAX} bytes")));
         }
         self.compile_source(shebang::strip(text)?).map_err(|error| {
-            Reply::Error(format!("ERR Error compiling script (new function): {}", failure::message(&error)))
+            Reply::Error(format!(
+                "ERR Error compiling script (new function): {}",
+                errors::error_message(&error)
+            ))
         })
     }
 
     fn compile_source(&self, source: &[u8]) -> mlua::Result<Function> {
         let cache_key = self.lua.create_string(source)?;
-        if let Some(function) = self.compiled.raw_get(&cache_key)? {
+        if let Some(function) = self.compiled_scripts.raw_get(&cache_key)? {
             return Ok(function);
         }
         // Lua does not verify bytecode, so only source text is accepted.
-        let chunk = self.lua.load(source).set_mode(ChunkMode::Text).set_name(failure::SOURCE);
+        let chunk = self.lua.load(source).set_mode(ChunkMode::Text).set_name(errors::SCRIPT_CHUNK_NAME);
         let function = chunk.into_function()?;
-        self.compiled.raw_set(cache_key, &function)?;
+        self.compiled_scripts.raw_set(cache_key, &function)?;
         Ok(function)
     }
 
     fn execute(
         &self,
         function: Function,
-        script: &Script<'_>,
-        call: &mut dyn FnMut(&[&[u8]]) -> Reply,
+        script: &ScriptInvocation<'_>,
+        run_command: &mut dyn FnMut(&[&[u8]]) -> Reply,
     ) -> mlua::Result<Reply> {
-        let keys = self.string_array(script.keys)?;
-        let arguments = self.string_array(script.arguments)?;
-        let commands = RefCell::new(Commands { call, count: 0 });
-        library::reset();
+        let keys = self.create_string_array(script.keys)?;
+        let arguments = self.create_string_array(script.arguments)?;
+        let commands = RefCell::new(CommandExecutor { run_command, command_count: 0 });
+        library::reset_random_seed();
         let outcome = self.lua.scope(|scope| {
-            let call = scope.create_function(|lua, parts| match commands.borrow_mut().execute(parts) {
-                Reply::Error(message) => Err(failure::coded(message)),
-                reply => to_lua(lua, &reply),
-            })?;
+            let run_command =
+                scope.create_function(|lua, parts| match commands.borrow_mut().execute(parts) {
+                    Reply::Error(message) => Err(errors::coded_error(message)),
+                    reply => to_lua(lua, &reply),
+                })?;
             let protected_call =
                 scope.create_function(|lua, parts| to_lua(lua, &commands.borrow_mut().execute(parts)))?;
-            self.run_sandboxed.call((function, keys, arguments, call, protected_call))
+            self.run_sandboxed.call((function, keys, arguments, run_command, protected_call))
         });
         // Check the count here too, because the script may have caught the error with `pcall`.
-        if commands.into_inner().count > CALLS_MAX {
-            return Err(mlua::Error::runtime(too_many_calls()));
+        if commands.into_inner().command_count > COMMANDS_PER_SCRIPT_MAX {
+            return Err(mlua::Error::runtime(too_many_commands_message()));
         }
         match outcome? {
             (true, result) => from_lua(&self.lua, &result),
@@ -145,7 +149,11 @@ impl Interpreter {
                 let text: String = report.raw_get("text")?;
                 Ok(Reply::Error(match report.raw_get::<Option<usize>>("line")? {
                     Some(line) => {
-                        format!("{text} script: {}, on {}:{line}.", sha1_hex(script.text), failure::SOURCE)
+                        format!(
+                            "{text} script: {}, on {}:{line}.",
+                            sha1_hex(script.source),
+                            errors::SCRIPT_CHUNK_NAME
+                        )
                     }
                     None => text,
                 }))
@@ -155,7 +163,7 @@ impl Interpreter {
         }
     }
 
-    fn string_array(&self, items: &[&[u8]]) -> mlua::Result<Table> {
+    fn create_string_array(&self, items: &[&[u8]]) -> mlua::Result<Table> {
         let array = self.lua.create_table_with_capacity(items.len(), 0)?;
         for item in items {
             // Check the deadline, because interning strings with colliding hashes takes quadratic time.
@@ -166,34 +174,34 @@ impl Interpreter {
     }
 }
 
-fn too_many_calls() -> String {
-    format!("a script may call at most {CALLS_MAX} commands")
+fn too_many_commands_message() -> String {
+    format!("a script may call at most {COMMANDS_PER_SCRIPT_MAX} commands")
 }
 
 /// Executes and counts the commands of one script.
-struct Commands<'a> {
-    call: &'a mut dyn FnMut(&[&[u8]]) -> Reply,
-    count: usize,
+struct CommandExecutor<'a> {
+    run_command: &'a mut dyn FnMut(&[&[u8]]) -> Reply,
+    command_count: usize,
 }
 
-impl Commands<'_> {
+impl CommandExecutor<'_> {
     fn execute(&mut self, values: MultiValue) -> Reply {
         let reject = |message: &str| Reply::Error(format!("ERR {message}"));
         if values.is_empty() {
             return reject("Please specify at least one argument for this redis lib call");
         }
-        self.count += 1;
-        if self.count > CALLS_MAX {
-            return reject(&too_many_calls());
+        self.command_count += 1;
+        if self.command_count > COMMANDS_PER_SCRIPT_MAX {
+            return reject(&too_many_commands_message());
         }
         // Check the total size before copying, because a script can pass the same large string many times.
         let strings = values.iter().filter_map(Value::as_string);
         if strings.map(|text| text.as_bytes().len()).sum::<usize>() > MEMORY_BYTES_MAX {
             return reject(&format!("a command in a script may have at most {MEMORY_BYTES_MAX} bytes"));
         }
-        let Some(parts) = values.iter().map(command_argument).collect::<Option<Vec<_>>>() else {
+        let Some(parts) = values.iter().map(to_command_argument).collect::<Option<Vec<_>>>() else {
             return reject("Lua redis lib command arguments must be strings or integers");
         };
-        (self.call)(&parts.iter().map(Vec::as_slice).collect::<Vec<_>>())
+        (self.run_command)(&parts.iter().map(Vec::as_slice).collect::<Vec<_>>())
     }
 }

@@ -12,7 +12,7 @@ use sojourn_base::env::Clock;
 
 /// The time limit for all scripts and commands of one transaction together. It must be well below the TTL of
 /// the transaction's locks.
-pub(crate) const TIME_MAX: Duration = Duration::from_secs(1);
+pub(crate) const RUN_TIME_MAX: Duration = Duration::from_secs(1);
 const INSTRUCTIONS_MAX: u32 = 20_000_000;
 /// The number of Lua instructions between two limit checks. It is small enough that even the slowest
 /// instructions overshoot the deadline by less than a second.
@@ -23,30 +23,33 @@ const INSTRUCTIONS_PER_CHECK: u32 = 32;
 pub(crate) struct Deadline {
     pub(crate) clock: Arc<dyn Clock>,
     /// The deadline on the monotonic clock.
-    pub(crate) at: Duration,
+    pub(crate) expires_at: Duration,
 }
 
 impl Deadline {
     pub(crate) fn time_left(&self) -> Duration {
-        self.at.saturating_sub(self.clock.monotonic())
+        self.expires_at.saturating_sub(self.clock.monotonic())
     }
 
     /// Fails with an error message for the client if the deadline has passed.
     pub(crate) fn check(&self) -> Result<(), String> {
         if self.time_left().is_zero() {
-            return Err(format!("a script or transaction may run for at most {} ms", TIME_MAX.as_millis()));
+            return Err(format!(
+                "a script or transaction may run for at most {} ms",
+                RUN_TIME_MAX.as_millis()
+            ));
         }
         Ok(())
     }
 }
 
 /// The deadline and the remaining instruction budget of the running script.
-struct Limits {
+struct ScriptBudget {
     deadline: Deadline,
     checks_left: Cell<u32>,
 }
 
-impl Limits {
+impl ScriptBudget {
     fn check(&self) -> mlua::Result<()> {
         if self.checks_left.get() == 0 {
             return Err(mlua::Error::runtime(format!(
@@ -60,15 +63,17 @@ impl Limits {
 /// Starts enforcing the instruction limit and `deadline` on `lua`.
 pub(super) fn start(lua: &Lua, deadline: &Deadline) -> mlua::Result<()> {
     let checks_left = Cell::new(INSTRUCTIONS_MAX / INSTRUCTIONS_PER_CHECK);
-    lua.set_app_data(Limits { deadline: deadline.clone(), checks_left });
+    lua.set_app_data(ScriptBudget { deadline: deadline.clone(), checks_left });
     lua.set_hook(HookTriggers::new().every_nth_instruction(INSTRUCTIONS_PER_CHECK), |lua, _| {
-        if let Some(limits) = lua.app_data_ref::<Limits>() {
+        if let Some(limits) = lua.app_data_ref::<ScriptBudget>() {
             limits.checks_left.update(|left| left.saturating_sub(1));
         }
         if let Err(exceeded) = check(lua) {
             // The script can catch the error with `pcall`, so raise it again on every following instruction.
-            let again = exceeded.clone();
-            lua.set_hook(HookTriggers::new().every_nth_instruction(1), move |_, _| Err(again.clone()))?;
+            let repeated_error = exceeded.clone();
+            lua.set_hook(HookTriggers::new().every_nth_instruction(1), move |_, _| {
+                Err(repeated_error.clone())
+            })?;
             return Err(exceeded);
         }
         Ok(VmState::Continue)
@@ -77,11 +82,11 @@ pub(super) fn start(lua: &Lua, deadline: &Deadline) -> mlua::Result<()> {
 
 /// Fails once the running script has exceeded a limit.
 pub(super) fn check(lua: &Lua) -> mlua::Result<()> {
-    lua.app_data_ref::<Limits>().map_or(Ok(()), |limits| limits.check())
+    lua.app_data_ref::<ScriptBudget>().map_or(Ok(()), |limits| limits.check())
 }
 
 /// Stops enforcing the limits. Fails if the script exceeded a limit, even if the script caught that error.
 pub(super) fn finish(lua: &Lua) -> mlua::Result<()> {
     lua.remove_hook();
-    lua.remove_app_data::<Limits>().map_or(Ok(()), |limits| limits.check())
+    lua.remove_app_data::<ScriptBudget>().map_or(Ok(()), |limits| limits.check())
 }

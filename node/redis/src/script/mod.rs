@@ -1,7 +1,7 @@
 //! Lua 5.1 scripts (`EVAL`), with the libraries, conversions and error messages of Redis 7.0.
 
 mod cache;
-mod failure;
+mod errors;
 mod interpreter;
 mod library;
 mod limits;
@@ -14,10 +14,10 @@ mod values;
 
 use std::fmt::Write as _;
 
-pub(crate) use cache::Scripts;
-pub(crate) use interpreter::{Script, check, run};
-pub(crate) use limits::{Deadline, TIME_MAX};
-pub(crate) use slots::{Slot, Slots};
+pub(crate) use cache::ScriptCache;
+pub(crate) use interpreter::{ScriptInvocation, check_syntax, run};
+pub(crate) use limits::{Deadline, RUN_TIME_MAX};
+pub(crate) use slots::{ScriptSlot, ScriptSlots};
 
 /// The memory limit of a script, in bytes. It also applies to the script's reply, and to each buffer that a
 /// library builds outside Lua's heap.

@@ -8,51 +8,57 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use crate::error::{Answer, error};
+use crate::error::{CommandResult, error};
 
-const PER_NODE: usize = 8;
+const SLOTS_PER_NODE: usize = 8;
 /// The number of scripts that one user can run concurrently. It is below `SLOTS_PER_NODE`, so that one user's
 /// slow scripts cannot block other users.
-const PER_USER: usize = 4;
-const WAIT_MAX: Duration = Duration::from_secs(5);
+const SLOTS_PER_USER: usize = 4;
+const ACQUIRE_TIMEOUT: Duration = Duration::from_secs(5);
 
-pub(crate) struct Slots {
-    node: Arc<Semaphore>,
+pub(crate) struct ScriptSlots {
+    node_semaphore: Arc<Semaphore>,
     /// One semaphore per user. The map is bounded because only configured users can log in.
-    users: Mutex<BTreeMap<String, Arc<Semaphore>>>,
+    user_semaphores: Mutex<BTreeMap<String, Arc<Semaphore>>>,
 }
 
 /// A permit to run one script. Dropping it frees the slot.
-pub(crate) struct Slot {
+pub(crate) struct ScriptSlot {
     _permits: [OwnedSemaphorePermit; 2],
 }
 
-impl Default for Slots {
+impl Default for ScriptSlots {
     fn default() -> Self {
-        Self { node: Arc::new(Semaphore::new(PER_NODE)), users: Mutex::default() }
+        Self { node_semaphore: Arc::new(Semaphore::new(SLOTS_PER_NODE)), user_semaphores: Mutex::default() }
     }
 }
 
-impl Slots {
-    pub(crate) fn try_acquire(&self, user: &str) -> Option<Slot> {
-        let of_user = self.of(user).try_acquire_owned().ok()?;
-        Some(Slot { _permits: [of_user, self.node.clone().try_acquire_owned().ok()?] })
+impl ScriptSlots {
+    pub(crate) fn try_acquire(&self, user: &str) -> Option<ScriptSlot> {
+        let user_permit = self.user_semaphore(user).try_acquire_owned().ok()?;
+        Some(ScriptSlot { _permits: [user_permit, self.node_semaphore.clone().try_acquire_owned().ok()?] })
     }
 
-    pub(crate) async fn acquire(&self, user: &str) -> Answer<Slot> {
+    pub(crate) async fn acquire(&self, user: &str) -> CommandResult<ScriptSlot> {
         let acquire = async {
             // Acquire the user's permit first, so that a user at the limit does not occupy node slots while
             // waiting.
-            let of_user = self.of(user).acquire_owned().await.ok()?;
-            Some(Slot { _permits: [of_user, self.node.clone().acquire_owned().await.ok()?] })
+            let user_permit = self.user_semaphore(user).acquire_owned().await.ok()?;
+            Some(ScriptSlot {
+                _permits: [user_permit, self.node_semaphore.clone().acquire_owned().await.ok()?],
+            })
         };
-        match tokio::time::timeout(WAIT_MAX, acquire).await {
+        match tokio::time::timeout(ACQUIRE_TIMEOUT, acquire).await {
             Ok(Some(slot)) => Ok(slot),
             _ => error("TRYAGAIN too many scripts are running on this node (OVERLOADED)"),
         }
     }
 
-    fn of(&self, user: &str) -> Arc<Semaphore> {
-        self.users.lock().entry(user.to_owned()).or_insert_with(|| Arc::new(Semaphore::new(PER_USER))).clone()
+    fn user_semaphore(&self, user: &str) -> Arc<Semaphore> {
+        self.user_semaphores
+            .lock()
+            .entry(user.to_owned())
+            .or_insert_with(|| Arc::new(Semaphore::new(SLOTS_PER_USER)))
+            .clone()
     }
 }

@@ -5,13 +5,13 @@ use std::time::Duration;
 use proptest::prelude::*;
 use sojourn_base::env::Clock;
 
-use super::{Deadline, Script, check, run};
-use crate::protocol::{Reply, Version};
+use super::{Deadline, ScriptInvocation, check_syntax, run};
+use crate::protocol::{ProtocolVersion, Reply};
 
 /// A clock that advances by one second each time it is read.
-struct Ticking(AtomicU64);
+struct TickingClock(AtomicU64);
 
-impl Clock for Ticking {
+impl Clock for TickingClock {
     fn monotonic(&self) -> Duration {
         Duration::from_secs(self.0.fetch_add(1, Ordering::Relaxed))
     }
@@ -21,14 +21,14 @@ impl Clock for Ticking {
     }
 }
 
-fn after_checks(checks: u64) -> Deadline {
-    Deadline { clock: Arc::new(Ticking(AtomicU64::new(0))), at: Duration::from_secs(checks) }
+fn deadline_after_checks(checks: u64) -> Deadline {
+    Deadline { clock: Arc::new(TickingClock(AtomicU64::new(0))), expires_at: Duration::from_secs(checks) }
 }
 
-fn execute(parts: &[&[u8]]) -> Reply {
+fn execute_fake_command(parts: &[&[u8]]) -> Reply {
     match parts {
         [b"echo", text] => Reply::bulk(text.to_vec()),
-        [b"ping"] => Reply::word("PONG"),
+        [b"ping"] => Reply::simple_string("PONG"),
         [b"get", _] => Reply::Nil,
         [b"incr", _] => Reply::Error("ERR value is not an integer or out of range".to_owned()),
         [b"many"] => Reply::Set(vec![Reply::bulk("member"); 20_000]),
@@ -38,13 +38,15 @@ fn execute(parts: &[&[u8]]) -> Reply {
 
 /// Runs a script, and returns its RESP2 reply with line breaks replaced by spaces.
 fn eval(text: &str) -> String {
-    eval_until(text, &after_checks(u64::MAX))
+    eval_with_deadline(text, &deadline_after_checks(u64::MAX))
 }
 
-fn eval_until(text: &str, deadline: &Deadline) -> String {
-    let script = Script { text: text.as_bytes(), keys: &[b"k"], arguments: &[b"a", b"17"] };
+fn eval_with_deadline(text: &str, deadline: &Deadline) -> String {
+    let script = ScriptInvocation { source: text.as_bytes(), keys: &[b"k"], arguments: &[b"a", b"17"] };
     let mut out = Vec::new();
-    run(&script, deadline, &mut execute).unwrap_or_else(|exceeded| exceeded).write(Version::Two, &mut out);
+    run(&script, deadline, &mut execute_fake_command)
+        .unwrap_or_else(|exceeded| exceeded)
+        .write(ProtocolVersion::Resp2, &mut out);
     String::from_utf8_lossy(&out).replace("\r\n", " ").trim_end().to_owned()
 }
 
@@ -64,10 +66,11 @@ fn replies_match_redis() {
 }
 
 #[test]
-fn each_command_runs_once_up_to_the_limit() {
+fn stops_running_commands_at_per_script_limit() {
     let mut calls = 0;
-    let script = Script { text: b"for i = 1, 10001 do redis.call('ping') end", keys: &[], arguments: &[] };
-    let reply = run(&script, &after_checks(u64::MAX), &mut |_| {
+    let script =
+        ScriptInvocation { source: b"for i = 1, 10001 do redis.call('ping') end", keys: &[], arguments: &[] };
+    let reply = run(&script, &deadline_after_checks(u64::MAX), &mut |_| {
         calls += 1;
         Reply::OK
     });
@@ -77,16 +80,16 @@ fn each_command_runs_once_up_to_the_limit() {
 
 #[test]
 fn check_compiles_without_running() {
-    assert_eq!(check(b"error('not run')"), Ok(()));
-    assert_eq!(check(b"#!lua flags=allow-oom\nreturn 1"), Ok(()));
+    assert_eq!(check_syntax(b"error('not run')"), Ok(()));
+    assert_eq!(check_syntax(b"#!lua flags=allow-oom\nreturn 1"), Ok(()));
     for text in ["return (", "\x1bLua", "#!lua", "#!js\n", "#!lua x\n", "#!lua flags=no-writes\n"] {
-        assert!(check(text.as_bytes()).is_err(), "{text}");
+        assert!(check_syntax(text.as_bytes()).is_err(), "{text}");
     }
     assert_fails("#!lua\nerror('x')", "on @user_script:2.");
 }
 
 #[test]
-fn the_host_is_out_of_reach() {
+fn sandbox_hides_unsafe_globals() {
     let names = "os io debug package require dofile load loadstring getfenv setfenv coroutine newproxy print";
     for name in names.split(' ') {
         assert_fails(&format!("return {name}"), "nonexistent global variable");
@@ -173,13 +176,13 @@ fn library_calls_stop_at_the_deadline_even_if_the_error_is_caught() {
         "table.sort({('a'):rep(7000):byte(1, -1)}, function() end)",
     ] {
         let script = format!("pcall(function() local _ = {call} end) return 1");
-        let reply = eval_until(&script, &after_checks(2_000));
+        let reply = eval_with_deadline(&script, &deadline_after_checks(2_000));
         assert!(reply.contains("may run for at most 1000 ms"), "{call}: {reply}");
     }
 }
 
 #[test]
-fn c_loops_that_allocate_nothing_are_guarded() {
+fn rejects_input_that_causes_long_uninterruptible_c_loops() {
     let sparse = "local t = {1, 2, 3, 4, 5, 6, 7, 8, [9] = 1, ";
     let sparse =
         format!("{sparse}{}}}", (1..27).map(|power| format!("[{}] = 1,", 9 << power)).collect::<String>());
@@ -196,14 +199,14 @@ fn a_replacement_table_ignores_an_unfinished_later_capture() {
     assert_fails("(''):gsub('()(', tostring)", "unfinished capture");
 }
 
-const PATTERN: &str = r"(a|b|1| |\.|\*|\+|-|\?|\(|\)|\(\)|\(\.-\)|\(a\*\)|\[|\]|\[\^a\]|\[a-c\]|\^|\$|%|%[adlpsuwxzcSW12]|%bab|%f\[a\]|\\000){0,6}";
+const LUA_PATTERN_REGEX: &str = r"(a|b|1| |\.|\*|\+|-|\?|\(|\)|\(\)|\(\.-\)|\(a\*\)|\[|\]|\[\^a\]|\[a-c\]|\^|\$|%|%[adlpsuwxzcSW12]|%bab|%f\[a\]|\\000){0,6}";
 
 proptest! {
     /// Compares the pattern functions with the C implementation in Lua 5.1.
     #[test]
     fn patterns_match_as_in_lua(
         text in r"(a|a|b|B|1| |\(|\)|\]|\^|%|-|\\000|\\011|\\200){0,8}",
-        pattern in PATTERN,
+        pattern in LUA_PATTERN_REGEX,
         template in "(x|%|0|1|2){0,3}",
         number in -4..10,
     ) {

@@ -5,20 +5,20 @@
 use bytes::Bytes;
 use mlua::{Lua, Table, Value};
 
-use super::number::{format_general, truncate};
+use super::number::{format_significant_digits, truncate_to_i64};
 use super::{MEMORY_BYTES_MAX, limits};
 use crate::protocol::Reply;
 
 /// The maximum nesting depth of a script's reply. The limit also stops tables that contain themselves.
 const DEPTH_MAX: usize = 64;
 /// The number of significant digits that is enough to round-trip any `f64`.
-const EXACT_DIGITS: usize = 17;
+const ROUND_TRIP_DIGITS: usize = 17;
 
 /// Converts an argument of `redis.call` to bytes. Returns `None` unless it is a string or a number.
-pub(super) fn command_argument(value: &Value) -> Option<Vec<u8>> {
+pub(super) fn to_command_argument(value: &Value) -> Option<Vec<u8>> {
     match value {
         Value::String(text) => Some(text.as_bytes().to_vec()),
-        other => Some(format_general(as_number(other)?, EXACT_DIGITS).into_bytes()),
+        other => Some(format_significant_digits(as_number(other)?, ROUND_TRIP_DIGITS).into_bytes()),
     }
 }
 
@@ -42,11 +42,11 @@ pub(super) fn to_lua(lua: &Lua, reply: &Reply) -> mlua::Result<Value> {
         Ok(Value::Table(table))
     };
     match reply {
-        Reply::Word(word) => lua.create_table_from([("ok", word.as_ref())]).map(Value::Table),
+        Reply::SimpleString(word) => lua.create_table_from([("ok", word.as_ref())]).map(Value::Table),
         Reply::Error(message) => lua.create_table_from([("err", message.as_str())]).map(Value::Table),
         Reply::Integer(number) => Ok(Value::Number(*number as f64)),
         Reply::Bulk(bytes) => lua.create_string(bytes).map(Value::String),
-        Reply::Text(text) => lua.create_string(text).map(Value::String),
+        Reply::VerbatimString(text) => lua.create_string(text).map(Value::String),
         // A Lua `nil` would end the array that contains it.
         Reply::Nil | Reply::NilArray => Ok(Value::Boolean(false)),
         Reply::Array(items) | Reply::Set(items) | Reply::Push(items) => sequence(&mut items.iter()),
@@ -88,7 +88,7 @@ impl ReplyBuilder<'_> {
                 return Err(mlua::Error::runtime("reached lua stack limit"));
             }
             Value::Table(table) => self.build_table(table, depth + 1)?,
-            other => as_number(other).map_or(Reply::Nil, |number| Reply::Integer(truncate(number))),
+            other => as_number(other).map_or(Reply::Nil, |number| Reply::Integer(truncate_to_i64(number))),
         })
     }
 
@@ -104,10 +104,10 @@ impl ReplyBuilder<'_> {
             return Ok(Reply::Error(message));
         }
         if let Some(word) = self.text_field(table, "ok")? {
-            return Ok(Reply::Word(word.into()));
+            return Ok(Reply::SimpleString(word.into()));
         }
         if let Some(number) = as_number(&table.raw_get("double")?) {
-            return Ok(Reply::bulk(format_general(number, EXACT_DIGITS)));
+            return Ok(Reply::bulk(format_significant_digits(number, ROUND_TRIP_DIGITS)));
         }
         if let Some(digits) = self.text_field(table, "big_number")? {
             return Ok(Reply::bulk(digits));

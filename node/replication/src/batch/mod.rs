@@ -29,23 +29,23 @@ use super::varint::ReadError;
 
 mod decode;
 mod encode;
+mod entry_fields;
 mod history;
-mod own;
 
 pub use decode::Decoder;
 pub use encode::Encoder;
 
 /// The version of the batch format, stored in the high four bits of the first byte.
 const VERSION: u8 = 1;
-const RELAY: u8 = 1;
-const COMPRESSED: u8 = 2;
-const HAS_TABLE: u8 = 4;
+const BATCH_FLAG_RELAY: u8 = 1;
+const BATCH_FLAG_COMPRESSED: u8 = 2;
+const BATCH_FLAG_HAS_ORIGIN_TABLE: u8 = 4;
 
-const ACK: u64 = 1;
-const LAST: u64 = 2;
-const SAME_KEY: u64 = 4;
-const SHAPED: u64 = 8;
-const ORIGIN_SHIFT: u32 = 4;
+const ENTRY_FLAG_ACK: u64 = 1;
+const ENTRY_FLAG_LAST: u64 = 2;
+const ENTRY_FLAG_SAME_KEY: u64 = 4;
+const ENTRY_FLAG_HAS_SHAPE: u64 = 8;
+const ORIGIN_INDEX_SHIFT: u32 = 4;
 
 /// The parameters that both ends of a link know in advance, and that batches therefore omit.
 #[derive(Clone, Copy, Debug)]

@@ -3,7 +3,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use proptest::prelude::*;
 use sojourn_model::session::{
-    Birth, Body, Dot, Key, Register, ReplicaId, Root, Session, Stamp, Value, ValueKind,
+    Body, CreationMetadata, Dot, Key, Register, ReplicaId, Session, SessionState, Stamp, Value, ValueKind,
 };
 
 use super::*;
@@ -42,7 +42,7 @@ fn any_entry() -> impl Strategy<Value = Arc<LogEntry>> {
     (origin, seq, key, any::<bool>(), fragment).prop_map(
         |((replica, incarnation), seq, key, ack, fragment)| {
             let origin = Origin { replica: ReplicaId(replica), incarnation };
-            let fragment = fragment.unwrap_or_else(|write| write.fragment(Dot { origin, seq }));
+            let fragment = fragment.unwrap_or_else(|write| write.into_fragment(Dot { origin, seq }));
             Arc::new(LogEntry { origin, seq, key: Key(key), ack, fragment, trace: None })
         },
     )
@@ -50,49 +50,55 @@ fn any_entry() -> impl Strategy<Value = Arc<LogEntry>> {
 
 /// A generated write that changes attributes, touches the session, or both.
 #[derive(Clone, Debug)]
-struct Write {
-    created: u64,
-    stamp: u64,
+struct TestWrite {
+    created_hlc: u64,
+    written_hlc: u64,
     last_seen_ms: u64,
-    seen: Option<u64>,
-    values: Vec<(&'static str, Option<Vec<u8>>)>,
+    overwritten_seq: Option<u64>,
+    attributes: Vec<(&'static str, Option<Vec<u8>>)>,
 }
 
-impl Write {
-    fn fragment(self, dot: Dot) -> Bytes {
+impl TestWrite {
+    fn into_fragment(self, dot: Dot) -> Bytes {
         let other = Origin { replica: ReplicaId(9), incarnation: 2 };
         let mut before = Register::default();
-        if let Some(seq) = self.seen {
+        if let Some(seq) = self.overwritten_seq {
             before = before.write(Dot { origin: other, seq }, 1, None);
         }
         let mut body = Body { last_seen_ms: self.last_seen_ms, ..Body::default() };
-        for (name, value) in self.values {
+        for (name, value) in self.attributes {
             let value = value.map(|bytes| Value { kind: ValueKind::Text, bytes: bytes.into() });
-            body.attributes.insert(name.into(), before.write(dot, self.stamp, value));
+            body.attributes.insert(name.into(), before.write(dot, self.written_hlc, value));
         }
-        let birth = Birth {
+        let birth = CreationMetadata {
             namespace: "web".into(),
-            created: Stamp { hlc: self.created, origin: other },
-            absolute_deadline_ms: (self.created >> 16) + 86_400_000,
+            created: Stamp { hlc: self.created_hlc, origin: other },
+            absolute_deadline_ms: (self.created_hlc >> 16) + 86_400_000,
             idle_timeout_ms: 1_800_000,
             generation: sojourn_model::session::Generation::NONE,
             tag: 0,
         };
-        Session { birth, complete: false, root: Root::Live(body) }.encode()
+        Session { birth, complete: false, root: SessionState::Live(body) }.encode()
     }
 }
 
-fn any_write() -> impl Strategy<Value = Write> {
+fn any_write() -> impl Strategy<Value = TestWrite> {
     let time = || {
         prop_oneof![Just(NOW_MS << 16), (0..1u64 << 40).prop_map(|near| (NOW_MS << 16) + near), any::<u64>()]
     };
     let bytes = proptest::option::of(proptest::collection::vec(any::<u8>(), 0..30));
-    let values = proptest::collection::vec((prop_oneof![Just("a"), Just("b")], bytes), 0..3);
-    let seen = proptest::option::of(1..=u64::MAX);
+    let attributes = proptest::collection::vec((prop_oneof![Just("a"), Just("b")], bytes), 0..3);
+    let overwritten_seq = proptest::option::of(1..=u64::MAX);
     let last_seen_ms = prop_oneof![Just(0), NOW_MS..NOW_MS + 9_000, any::<u64>()];
-    (time(), time(), last_seen_ms, seen, values).prop_map(|(created, stamp, last_seen_ms, seen, values)| {
-        Write { created, stamp, last_seen_ms, seen, values }
-    })
+    (time(), time(), last_seen_ms, overwritten_seq, attributes).prop_map(
+        |(created_hlc, written_hlc, last_seen_ms, overwritten_seq, attributes)| TestWrite {
+            created_hlc,
+            written_hlc,
+            last_seen_ms,
+            overwritten_seq,
+            attributes,
+        },
+    )
 }
 
 proptest! {
@@ -112,7 +118,7 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes_are_decoded_or_refused(bytes in proptest::collection::vec(any::<u8>(), 0..200), head in 0x10..0x18u8) {
+    fn fuzz_decoding_arbitrary_bytes_never_panics(bytes in proptest::collection::vec(any::<u8>(), 0..200), head in 0x10..0x18u8) {
         let mut with_head = vec![head];
         with_head.extend_from_slice(&bytes);
         let _ = decode(bytes.into(), CONTEXT, LIMITS);
@@ -120,7 +126,7 @@ proptest! {
     }
 
     #[test]
-    fn damaged_batches_are_decoded_or_refused(
+    fn fuzz_decoding_corrupt_batches_never_panics(
         before in proptest::collection::vec(any_entry(), 1..10),
         entries in proptest::collection::vec(any_entry(), 1..10),
         position: prop::sample::Index,
@@ -141,58 +147,64 @@ proptest! {
 }
 
 #[test]
-fn a_lone_entry_costs_little_more_than_its_key_and_fragment() {
+fn single_entry_batch_has_small_overhead() {
     let bytes = encode(&[entry(3, 20_000, 1, &[9; 30])], true, CONTEXT, 512);
     assert_eq!(bytes.len(), 1 + 1 + 3 + 16 + 30);
 }
 
 #[test]
-fn neighbours_cost_less() {
+fn consecutive_entry_with_same_key_omits_the_key() {
     let alone = encode(&[entry(3, 20_000, 1, &[9; 30])], true, CONTEXT, 512).len();
     let both = encode(&[entry(3, 20_000, 1, &[9; 30]), entry(3, 20_001, 1, &[9; 30])], true, CONTEXT, 512);
     assert_eq!(both.len() - alone, 1 + 1 + 1 + 30, "flags, seq difference, length, fragment");
 }
 
 #[test]
-fn a_body_beyond_the_limit_is_refused_before_it_is_unpacked() {
+fn rejects_oversized_body_before_decompression() {
     let entries: Vec<_> = (1..200).map(|seq| entry(3, seq, 1, &[0; 100])).collect();
     let bytes = encode(&entries, false, CONTEXT, 0);
     assert!(bytes.len() < 1000, "compressed to {}", bytes.len());
     let limits = BatchLimits { raw_bytes_max: 2000, ..LIMITS };
-    let refused = decode(bytes.into(), CONTEXT, limits).unwrap_err();
-    assert!(matches!(refused, BatchError::TooBig { what: "bytes", limit: 2000, .. }), "{refused}");
+    let error = decode(bytes.into(), CONTEXT, limits).unwrap_err();
+    assert!(matches!(error, BatchError::TooBig { what: "bytes", limit: 2000, .. }), "{error}");
 }
 
 #[test]
-fn a_lie_about_the_size_is_refused() {
+fn rejects_wrong_uncompressed_size() {
     let entries: Vec<_> = (1..200).map(|seq| entry(3, seq, 1, &[0; 100])).collect();
     let honest = encode(&entries, false, CONTEXT, 0);
     let mut lying = vec![honest[0]];
-    varint::put(&mut lying, 100);
+    varint::write_varint(&mut lying, 100);
     lying.extend_from_slice(&honest[3..]);
     assert_eq!(decode(lying.into(), CONTEXT, LIMITS), Err(BatchError::Malformed));
 }
 
 #[test]
-fn too_many_entries_and_newer_versions_are_refused() {
+fn rejects_too_many_entries_and_newer_versions() {
     let entries: Vec<_> = (1..20).map(|seq| entry(3, seq, 1, &[])).collect();
     let bytes = encode(&entries, false, CONTEXT, usize::MAX);
     let limits = BatchLimits { entries_max: 10, ..LIMITS };
-    let refused = decode(bytes.into(), CONTEXT, limits).unwrap_err();
-    assert_eq!(refused, BatchError::TooBig { what: "entries", actual: 11, limit: 10 });
+    let error = decode(bytes.into(), CONTEXT, limits).unwrap_err();
+    assert_eq!(error, BatchError::TooBig { what: "entries", actual: 11, limit: 10 });
     assert_eq!(decode(vec![0x20].into(), CONTEXT, LIMITS), Err(BatchError::Version(2)));
 }
 
-fn change(seq: u64, key: u8, name: &'static str, bytes: &[u8]) -> Arc<LogEntry> {
-    let stamp = (NOW_MS + seq * 1_000) << 16;
-    let values = vec![(name, Some(bytes.to_vec()))];
-    let write = Write { created: NOW_MS << 16, stamp, last_seen_ms: 0, seen: None, values };
+fn attribute_write_entry(seq: u64, key: u8, name: &'static str, bytes: &[u8]) -> Arc<LogEntry> {
+    let written_hlc = (NOW_MS + seq * 1_000) << 16;
+    let attributes = vec![(name, Some(bytes.to_vec()))];
+    let write = TestWrite {
+        created_hlc: NOW_MS << 16,
+        written_hlc,
+        last_seen_ms: 0,
+        overwritten_seq: None,
+        attributes,
+    };
     let dot = Dot { origin: CONTEXT.sender, seq };
-    entry(3, seq, key, &write.fragment(dot))
+    entry(3, seq, key, &write.into_fragment(dot))
 }
 
 #[test]
-fn a_shape_travels_once_a_link() {
+fn sends_each_shape_once_per_link() {
     let mut encoder = Encoder::new(CONTEXT);
     let mut decoder = Decoder::new(CONTEXT);
     let mut send = |entry: Arc<LogEntry>| {
@@ -201,26 +213,26 @@ fn a_shape_travels_once_a_link() {
         assert_eq!(decoded.entries, [(*entry).clone()]);
         bytes.len()
     };
-    assert!(send(change(1, 1, "cart", &[7; 20])) > 60);
+    assert!(send(attribute_write_entry(1, 1, "cart", &[7; 20])) > 60);
     // First byte, flags, sequence delta, key, shape ID, timestamp, age and value.
-    assert_eq!(send(change(2, 1, "cart", &[8; 20])), 1 + 1 + 1 + 16 + 1 + 2 + 2 + 20);
-    assert_eq!(send(change(3, 1, "cart", &[9; 50])), 1 + 1 + 1 + 16 + 1 + 2 + 2 + 50);
-    assert!(send(change(4, 1, "bill", &[7; 20])) > 60, "another name is another shape");
+    assert_eq!(send(attribute_write_entry(2, 1, "cart", &[8; 20])), 1 + 1 + 1 + 16 + 1 + 2 + 2 + 20);
+    assert_eq!(send(attribute_write_entry(3, 1, "cart", &[9; 50])), 1 + 1 + 1 + 16 + 1 + 2 + 2 + 50);
+    assert!(send(attribute_write_entry(4, 1, "bill", &[7; 20])) > 60, "another name is another shape");
 }
 
 #[test]
-fn a_shape_that_was_never_sent_is_refused() {
+fn rejects_unknown_shape_id() {
     let mut encoder = Encoder::new(CONTEXT);
-    let _ = encoder.encode(&[change(1, 1, "cart", &[1])], true, usize::MAX);
-    let bytes = encoder.encode(&[change(2, 1, "cart", &[1])], true, usize::MAX);
+    let _ = encoder.encode(&[attribute_write_entry(1, 1, "cart", &[1])], true, usize::MAX);
+    let bytes = encoder.encode(&[attribute_write_entry(2, 1, "cart", &[1])], true, usize::MAX);
     assert_eq!(decode(bytes.into(), CONTEXT, LIMITS), Err(BatchError::Malformed));
 }
 
 #[test]
-fn what_shapes_add_counts_against_the_limit() {
-    let entries: Vec<_> = (1..200).map(|seq| change(seq, 1, "cart", &[])).collect();
+fn expanded_shapes_count_against_size_limit() {
+    let entries: Vec<_> = (1..200).map(|seq| attribute_write_entry(seq, 1, "cart", &[])).collect();
     let bytes = encode(&entries, false, CONTEXT, usize::MAX);
     let limits = BatchLimits { raw_bytes_max: bytes.len(), ..LIMITS };
-    let refused = decode(bytes.into(), CONTEXT, limits).unwrap_err();
-    assert!(matches!(refused, BatchError::TooBig { what: "bytes", .. }), "{refused}");
+    let error = decode(bytes.into(), CONTEXT, limits).unwrap_err();
+    assert!(matches!(error, BatchError::TooBig { what: "bytes", .. }), "{error}");
 }

@@ -7,12 +7,12 @@
 
 use std::time::Duration;
 
-use super::currency::LAG_MAX;
 use super::link::Link;
-use super::{Context, Core, Effect, LEASE};
+use super::readiness::LAG_MAX;
+use super::{Core, Effect, EventContext, LEASE_DURATION};
 
 impl Core {
-    pub(super) fn review_throttle(&mut self, context: &mut Context<'_>) {
+    pub(super) fn update_throttle(&mut self, context: &mut EventContext<'_>) {
         let links = self.neighbors().filter_map(|id| self.peers.get(&id)?.link.as_ref());
         let until = links.filter_map(|link| throttle_until(link, self.config.backlog_bytes_max)).max();
         let until = until.filter(|until| *until > context.now).unwrap_or_default();
@@ -25,11 +25,12 @@ impl Core {
 /// Returns until when the link's backlog throttles local writes. Returns `None` if the backlog is small, or
 /// if the peer is catching up from the log.
 fn throttle_until(link: &Link, backlog_bytes_max: usize) -> Option<Duration> {
-    if link.in_flight_bytes + link.waiting.bytes() <= backlog_bytes_max || !link.catch_up.is_empty() {
+    if link.in_flight_bytes + link.send_queue.bytes() <= backlog_bytes_max || !link.catch_up_ranges.is_empty()
+    {
         return None;
     }
-    let oldest = link.in_flight.front().or(link.waiting.front())?.since;
+    let oldest = link.in_flight.front().or(link.send_queue.front())?.queued_at;
     // Each acknowledgment extends the throttling by one lease, so a frozen neighbor soon stops blocking
     // writers. The `LAG_MAX` cap does the same for a neighbor that is very slow.
-    Some((oldest.max(link.acknowledged_at) + LEASE).min(oldest + LAG_MAX))
+    Some((oldest.max(link.last_ack_at) + LEASE_DURATION).min(oldest + LAG_MAX))
 }

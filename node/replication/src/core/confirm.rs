@@ -9,49 +9,56 @@ use std::collections::{BTreeMap, VecDeque};
 
 use sojourn_model::session::{Dot, Origin, Partition};
 
-use super::{Applied, Context, Core, Message};
+use super::{Confirmation, Core, EventContext, Message};
 
 /// The maximum number of confirmations that are kept per origin for resending, at ten bytes each. This is
 /// more than the number of writes that wait at any one time.
-const KEPT_MAX: usize = 1_024;
+const RECENT_CONFIRMATIONS_MAX: usize = 1_024;
 
 /// The most recent confirmations for one incarnation of a peer, oldest first.
 #[derive(Debug, Default)]
-pub(super) struct Confirmations {
+pub(super) struct RecentConfirmations {
     incarnation: u32,
     dots: VecDeque<(Partition, u64)>,
 }
 
-impl Confirmations {
-    fn keep(&mut self, incarnation: u32, dots: &[(Partition, u64)]) {
+impl RecentConfirmations {
+    fn record(&mut self, incarnation: u32, dots: &[(Partition, u64)]) {
         if incarnation != self.incarnation {
             // Writes of an earlier incarnation are no longer waiting for confirmations.
             *self = Self { incarnation, dots: VecDeque::new() };
         }
         self.dots.extend(dots);
-        let surplus = self.dots.len().saturating_sub(KEPT_MAX);
+        let surplus = self.dots.len().saturating_sub(RECENT_CONFIRMATIONS_MAX);
         self.dots.drain(..surplus);
     }
 
     /// Returns the confirmations to resend on a new link to `origin`, if there are any for its incarnation.
-    pub(super) fn again(&self, origin: Origin) -> Option<Applied> {
-        let is_due = origin.incarnation == self.incarnation && !self.dots.is_empty();
-        is_due.then(|| Applied { incarnation: self.incarnation, dots: self.dots.iter().copied().collect() })
+    pub(super) fn to_resend(&self, origin: Origin) -> Option<Confirmation> {
+        let should_resend = origin.incarnation == self.incarnation && !self.dots.is_empty();
+        should_resend.then(|| Confirmation {
+            incarnation: self.incarnation,
+            dots: self.dots.iter().copied().collect(),
+        })
     }
 }
 
 impl Core {
     /// Sends confirmations for the `synced` entries to their origins, and records them for resending.
-    pub(super) fn confirm_to_origins(&mut self, synced: Vec<(Partition, Dot)>, context: &mut Context<'_>) {
+    pub(super) fn confirm_to_origins(
+        &mut self,
+        synced: Vec<(Partition, Dot)>,
+        context: &mut EventContext<'_>,
+    ) {
         let mut by_origin: BTreeMap<Origin, Vec<(Partition, u64)>> = BTreeMap::new();
         for (partition, dot) in synced {
             by_origin.entry(dot.origin).or_default().push((partition, dot.seq));
         }
         for (origin, dots) in by_origin {
             let Some(peer) = self.peers.get_mut(&origin.replica) else { continue };
-            peer.confirmations.keep(origin.incarnation, &dots);
+            peer.recent_confirmations.record(origin.incarnation, &dots);
             if peer.link.is_some() {
-                let applied = Applied { incarnation: origin.incarnation, dots };
+                let applied = Confirmation { incarnation: origin.incarnation, dots };
                 context.send(origin.replica, Message::Applied(applied));
             }
         }
@@ -69,17 +76,17 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_confirmations_of_the_newest_start_are_told_again() {
-        let mut kept = Confirmations::default();
-        assert_eq!(kept.again(origin(1)), None);
-        for seq in 0..KEPT_MAX as u64 + 7 {
-            kept.keep(1, &[(Partition(0), seq)]);
+    fn resends_recent_confirmations_of_latest_incarnation() {
+        let mut recent = RecentConfirmations::default();
+        assert_eq!(recent.to_resend(origin(1)), None);
+        for seq in 0..RECENT_CONFIRMATIONS_MAX as u64 + 7 {
+            recent.record(1, &[(Partition(0), seq)]);
         }
-        let again = kept.again(origin(1)).unwrap();
-        assert_eq!((again.dots.len(), again.dots[0]), (KEPT_MAX, (Partition(0), 7)));
-        kept.keep(2, &[(Partition(3), 1)]);
-        assert_eq!(kept.again(origin(1)), None);
-        let again = Applied { incarnation: 2, dots: vec![(Partition(3), 1)] };
-        assert_eq!(kept.again(origin(2)), Some(again));
+        let again = recent.to_resend(origin(1)).unwrap();
+        assert_eq!((again.dots.len(), again.dots[0]), (RECENT_CONFIRMATIONS_MAX, (Partition(0), 7)));
+        recent.record(2, &[(Partition(3), 1)]);
+        assert_eq!(recent.to_resend(origin(1)), None);
+        let again = Confirmation { incarnation: 2, dots: vec![(Partition(3), 1)] };
+        assert_eq!(recent.to_resend(origin(2)), Some(again));
     }
 }

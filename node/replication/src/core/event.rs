@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sojourn_model::session::{Dot, Origin, Partition, ReplicaId};
-use sojourn_storage::engine::{ClockVerdict, DiskMark, Gap, LogEntry, LogPage, LogRange};
+use sojourn_storage::engine::{ClockVerdict, DiskWatermark, Gap, LogEntry, LogPage, LogRange};
 
 use super::{LeaseGrant, LeaseRequest, PartitionDigests, PartitionFloors, Topology};
 use crate::vectors::PartitionVectors;
@@ -72,19 +72,19 @@ pub enum Event {
         brought: Option<Vec<(Partition, Dot)>>,
     },
     /// The comparison that [`Effect::CompareRecords`] requested has finished, with one result per partition.
-    RecordsCompared(Vec<(Partition, Contained)>),
+    RecordsCompared(Vec<(Partition, RecordComparison)>),
     /// Reports which features a peer's software version supports. Precedes [`Self::Connected`].
-    Release {
+    PeerCapabilities {
         /// The peer that is connecting.
         peer: ReplicaId,
         /// Whether the peer runs an older version that does not support leases.
-        is_outdated: bool,
+        lacks_lease_support: bool,
         /// Whether the peer can retire origins and reconcile records.
         supports_recovery: bool,
     },
     /// Reports whether this node can open connections to a peer. An open link does not prove this if the peer
     /// dialed it.
-    Dialable {
+    DialabilityChanged {
         /// The peer that this node tries to dial.
         peer: ReplicaId,
         /// The ID of the link that was open during the check.
@@ -93,16 +93,16 @@ pub enum Event {
         is_dialable: bool,
     },
     /// Reports whether this node is serving requests. Only a serving node may own partitions.
-    Serving(bool),
+    ServingChanged(bool),
     /// A client is reading or writing Redis keys on this node, so the node needs leases.
-    LeasesWanted,
+    LeasesNeeded,
     /// The timer set for [`super::Core::wake_at`] has fired.
     Tick,
 }
 
 /// The result of checking whether a replica has all of this node's records of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Contained {
+pub enum RecordComparison {
     /// The replica has every record that this node has.
     Whole,
     /// The given replica lacks some of this node's data.
@@ -120,9 +120,9 @@ pub enum Message {
         entries: u64,
     },
     /// Confirms that the sender has applied and synced these writes of the receiver.
-    Applied(Applied),
+    Applied(Confirmation),
     /// Starts a gossip exchange with hashes of the sender's version vectors and digests.
-    Hashes(Hashes),
+    Hashes(GossipHashes),
     /// The sender's digests of the shared partitions, sent when the version vectors are equal. Empty if all
     /// digests are equal too.
     Digests(PartitionDigests),
@@ -162,7 +162,7 @@ pub enum Message {
     /// the last report on this link. A heartbeat follows this message.
     Seen(PartitionVectors),
     /// A periodic message that shows liveness, and measures round-trip time and clock skew.
-    Heartbeat(Beat),
+    Heartbeat(Heartbeat),
     /// Requests a lease from a neighbor.
     LeaseRequest(LeaseRequest),
     /// The response to a lease request.
@@ -182,14 +182,14 @@ pub enum Message {
         rejected: Vec<Partition>,
     },
     /// Announces that the sender has retired these origins.
-    Retired(PartitionFloors),
+    OriginsRetired(PartitionFloors),
     /// The disk position that the receiver had reached before its last restart, as the sender remembers it.
-    Remembered(DiskMark),
+    PreviousDiskMark(DiskWatermark),
 }
 
 /// Hashes that let two nodes check cheaply whether their shared partitions are identical.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Hashes {
+pub struct GossipHashes {
     /// A hash of the version vectors of the shared partitions.
     pub vectors: u128,
     /// A hash of the record digests of the shared partitions.
@@ -201,7 +201,7 @@ pub struct Hashes {
 
 /// Confirms individual synced entries to the node that wrote them.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Applied {
+pub struct Confirmation {
     /// The incarnation of the receiver that wrote the entries.
     pub incarnation: u32,
     /// The partition and sequence number of each confirmed entry.
@@ -210,7 +210,7 @@ pub struct Applied {
 
 /// The payload of a heartbeat message. Fields in microseconds come from monotonic clocks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Beat {
+pub struct Heartbeat {
     /// The send time on the sender's monotonic clock, in microseconds.
     pub sent_us: u64,
     /// The `sent_us` of the last heartbeat that the sender received, or 0 if it has received none.
@@ -288,14 +288,14 @@ pub enum Effect {
     /// Drop these partitions immediately. From then on, this node stores none of their data.
     Release(Vec<Partition>),
     /// Remove these retired origins from the version vectors.
-    Retire(PartitionFloors),
+    RetireOrigins(PartitionFloors),
     /// Pass the disk position that a peer remembers for this node to the engine, which checks for a restored
     /// snapshot.
-    CompareDisk(DiskMark),
+    CheckDiskRollback(DiskWatermark),
     /// Skip a gap whose entries no node has anymore.
     PassOver(Gap),
     /// Set the deadline until which the engine may serve its local data.
-    Current {
+    SetServingDeadline {
         /// The deadline on the monotonic clock, from [`super::Core::serving_deadline`].
         until: Duration,
     },
@@ -314,3 +314,19 @@ pub enum Effect {
         reason: CloseReason,
     },
 }
+
+#[deprecated(note = "renamed to `RecordComparison`")]
+#[doc(hidden)]
+pub type Contained = RecordComparison;
+
+#[deprecated(note = "renamed to `GossipHashes`")]
+#[doc(hidden)]
+pub type Hashes = GossipHashes;
+
+#[deprecated(note = "renamed to `Confirmation`")]
+#[doc(hidden)]
+pub type Applied = Confirmation;
+
+#[deprecated(note = "renamed to `Heartbeat`")]
+#[doc(hidden)]
+pub type Beat = Heartbeat;

@@ -14,134 +14,153 @@ use std::time::Duration;
 use sojourn_base::env::Rng;
 use sojourn_model::session::{Origin, Partition, ReplicaId};
 
-use super::topology::rendezvous;
-use super::{Context, Core, Hashes, Held, Message, Stall};
+use super::topology::pick_by_rendezvous_hash;
+use super::{Core, EventContext, GossipHashes, LocalState, Message, Stall};
 use crate::vectors::{self, PartitionVectors};
 
 impl Core {
     /// Starts a gossip round with a few random peers, and advances any partition handover.
-    pub(super) fn gossip(&mut self, context: &mut Context<'_>) {
+    pub(super) fn start_gossip_round(&mut self, context: &mut EventContext<'_>) {
         let interval_ms = self.config.gossip_interval_ms;
         // Add up to 25% of jitter in either direction, so that the nodes' rounds do not synchronize.
         let next_ms = interval_ms - interval_ms / 4 + context.rng.random_range(0..=interval_ms / 2);
-        self.next_gossip = context.now + Duration::from_millis(next_ms);
+        self.next_gossip_at = context.now + Duration::from_millis(next_ms);
         let mut candidates: Vec<ReplicaId> = self
             .peers
             .iter()
-            .filter(|(_, peer)| peer.link.is_some() && !peer.shared.is_empty())
+            .filter(|(_, peer)| peer.link.is_some() && !peer.shared_partitions.is_empty())
             .map(|(id, _)| *id)
             .collect();
         for _ in 0..self.config.gossip_fanout.min(candidates.len()) {
             let chosen = candidates.swap_remove(context.rng.random_range(0..candidates.len()));
-            let vectors = vectors::hash(&self.shared_vectors(chosen, context.held));
-            let digests = self.digests_hash(chosen, context.held);
-            let differed = self.differs_from(chosen);
-            context.send(chosen, Message::Hashes(Hashes { vectors, digests, differed }));
+            let vectors = vectors::hash(&self.shared_vectors(chosen, context.local_state));
+            let digests = self.digests_hash(chosen, context.local_state);
+            let differed = self.has_digest_mismatch(chosen);
+            context.send(chosen, Message::Hashes(GossipHashes { vectors, digests, differed }));
         }
-        self.hand_over(context);
+        self.advance_handover(context);
     }
 
     /// Sends this node's version vectors to `peer`. The peer's next vectors are then treated as on a new
     /// link, so missing entries can be sent without waiting for a stall.
-    pub(super) fn compare_vectors(&mut self, peer: ReplicaId, reply_wanted: bool, context: &mut Context<'_>) {
-        let vectors = self.shared_vectors(peer, context.held);
+    pub(super) fn start_vector_exchange(
+        &mut self,
+        peer: ReplicaId,
+        reply_wanted: bool,
+        context: &mut EventContext<'_>,
+    ) {
+        let vectors = self.shared_vectors(peer, context.local_state);
         let Some(link) = self.peers.get_mut(&peer).and_then(|peer| peer.link.as_mut()) else { return };
-        link.compared = false;
+        link.has_compared_vectors = false;
         context.send(peer, Message::Vectors { vectors, reply_wanted });
     }
 
     /// Calls [`Core::start_vector_exchange`] for every peer.
-    pub(super) fn compare_with_all(&mut self, context: &mut Context<'_>) {
+    pub(super) fn exchange_vectors_with_all_peers(&mut self, context: &mut EventContext<'_>) {
         let peers: Vec<ReplicaId> = self.peers.keys().copied().collect();
         for peer in peers {
-            self.compare_vectors(peer, true, context);
+            self.start_vector_exchange(peer, true, context);
         }
     }
 
-    pub(super) fn shared_vectors(&self, peer: ReplicaId, held: &dyn Held) -> PartitionVectors {
-        let shared = self.peers.get(&peer).map_or(&[][..], |peer| &peer.shared);
-        shared.iter().map(|partition| (*partition, held.vector(*partition))).collect()
+    pub(super) fn shared_vectors(&self, peer: ReplicaId, local_state: &dyn LocalState) -> PartitionVectors {
+        let shared = self.peers.get(&peer).map_or(&[][..], |peer| &peer.shared_partitions);
+        shared.iter().map(|partition| (*partition, local_state.vector(*partition))).collect()
     }
 
     /// Handles the hashes with which a peer starts a gossip exchange.
-    pub(super) fn hashes(&mut self, from: ReplicaId, theirs: Hashes, context: &mut Context<'_>) {
-        let vectors = self.shared_vectors(from, context.held);
+    pub(super) fn on_gossip_hashes(
+        &mut self,
+        from: ReplicaId,
+        peer_hashes: GossipHashes,
+        context: &mut EventContext<'_>,
+    ) {
+        let vectors = self.shared_vectors(from, context.local_state);
         let Some(peer) = self.peers.get_mut(&from) else { return };
-        if vectors::hash(&vectors) == theirs.vectors || sojourn_model::injected_bug!(GossipTrustsAnyHash) {
+        if vectors::hash(&vectors) == peer_hashes.vectors || sojourn_model::injected_bug!(GossipTrustsAnyHash)
+        {
             // Equal hashes mean equal vectors, so the local vectors also describe what the peer has.
-            peer.confirmed.clone_from(&vectors);
-            peer.delivered = vectors;
+            peer.confirmed_vectors.clone_from(&vectors);
+            peer.delivered_vectors = vectors;
             peer.stalls.clear();
-            self.compare_digests(from, theirs, context);
+            self.compare_digests(from, peer_hashes, context);
         } else {
             context.send(from, Message::Vectors { vectors, reply_wanted: true });
         }
     }
 
     /// Handles a peer's version vectors: records what the peer has, and schedules the entries that it lacks.
-    pub(super) fn vectors(
+    pub(super) fn on_vectors(
         &mut self,
         from: ReplicaId,
-        theirs: PartitionVectors,
+        peer_vectors: PartitionVectors,
         reply_wanted: bool,
-        context: &mut Context<'_>,
+        context: &mut EventContext<'_>,
     ) {
         if reply_wanted {
-            let mut vectors = self.shared_vectors(from, context.held);
-            vectors.extend(self.handed_over(from, &theirs, context.held));
+            let mut vectors = self.shared_vectors(from, context.local_state);
+            vectors.extend(self.handover_reply_vectors(from, &peer_vectors, context.local_state));
             context.send(from, Message::Vectors { vectors, reply_wanted: false });
         }
         let Some(peer) = self.peers.get_mut(&from) else { return };
         let Some(link) = &mut peer.link else { return };
-        let fresh = !std::mem::replace(&mut link.compared, true);
-        let is_first = !std::mem::replace(&mut link.has_vectors, true);
+        let is_new_exchange = !std::mem::replace(&mut link.has_compared_vectors, true);
+        let is_first = !std::mem::replace(&mut link.has_received_vectors, true);
         if is_first {
-            self.await_vectors(from, &theirs, context);
+            self.track_initial_vectors(from, &peer_vectors, context);
         }
-        self.share_floors(from, &theirs, context);
+        self.send_newer_floors(from, &peer_vectors, context);
         let me = self.topology.me();
-        for (partition, vector) in theirs {
-            if !self.topology.holds(from, partition) {
+        for (partition, vector) in peer_vectors {
+            if !self.topology.is_replica_of(from, partition) {
                 continue;
             }
-            let ours = context.held.vector(partition);
+            let local_vector = context.local_state.vector(partition);
             // A peer that has retired more origins omits them from its vector although it has their entries.
             // Send only this node's own writes until the peer's floors arrive.
-            let omits_origins = vector.get(&Origin::RETIRED) > ours.get(&Origin::RETIRED)
-                && self.topology.holds(me.replica, partition);
-            for (origin, until) in ours.dots.into_iter().filter(|(origin, _)| !omits_origins || *origin == me)
+            let omits_origins = vector.get(&Origin::RETIRED) > local_vector.get(&Origin::RETIRED)
+                && self.topology.is_replica_of(me.replica, partition);
+            for (origin, until) in
+                local_vector.dots.into_iter().filter(|(origin, _)| !omits_origins || *origin == me)
             {
                 let seq = vector.get(&origin);
                 // Retired entries cannot be read from any log, so scheduling them triggers a transfer. Wait
                 // for a stall first, because sharing the floors usually makes the transfer unnecessary.
-                let fresh = fresh && origin != Origin::RETIRED;
-                if self.is_due(from, (partition, origin), seq, until, fresh, context.now) {
-                    self.feed_range(from, (partition, origin), seq, until, context.now);
+                let is_new_exchange = is_new_exchange && origin != Origin::RETIRED;
+                if self.should_start_catch_up(
+                    from,
+                    (partition, origin),
+                    seq,
+                    until,
+                    is_new_exchange,
+                    context.now,
+                ) {
+                    self.schedule_catch_up(from, (partition, origin), seq, until, context.now);
                 }
             }
             if let Some(peer) = self.peers.get_mut(&from) {
-                peer.confirmed.insert(partition, vector.clone());
-                peer.delivered.insert(partition, vector);
+                peer.confirmed_vectors.insert(partition, vector.clone());
+                peer.delivered_vectors.insert(partition, vector);
             }
         }
         if is_first {
-            self.send_urgent_first(from, context);
+            self.queue_missed_urgent_entries(from, context);
         }
         self.flush(from, context);
     }
 
     /// Returns whether to send a peer the entries `seq + 1..=until` of one partition and origin now. Also
     /// tracks how long the peer has been stalled at `seq`.
-    fn is_due(
+    fn should_start_catch_up(
         &mut self,
         to: ReplicaId,
         key: (Partition, Origin),
         seq: u64,
         until: u64,
-        fresh: bool,
+        is_new_exchange: bool,
         now: Duration,
     ) -> bool {
-        let at_once = fresh && self.sends_at_once(to, key);
+        let send_immediately = is_new_exchange && self.is_designated_sender(to, key);
         let Some(peer) = self.peers.get_mut(&to) else { return false };
         if seq >= until {
             peer.stalls.remove(&key);
@@ -156,49 +175,52 @@ impl Core {
             // Restart the timer, so that a stalled peer triggers at most one resend per interval.
             stall.since = now;
         }
-        at_once || stalled
+        send_immediately || stalled
     }
 
     /// Returns whether this node is the one that sends the origin's missing entries to `to` without waiting
     /// for a stall.
-    fn sends_at_once(&self, to: ReplicaId, (partition, origin): (Partition, Origin)) -> bool {
-        let (here, there) = (self.topology.region(), self.topology.region_of(to));
-        let Some(there) = there.filter(|there| *there != here) else {
-            return self.feeds_neighbor(to, partition, origin);
+    fn is_designated_sender(&self, to: ReplicaId, (partition, origin): (Partition, Origin)) -> bool {
+        let local_region = self.topology.region();
+        let peer_region = self.topology.region_of(to);
+        let Some(peer_region) = peer_region.filter(|peer_region| *peer_region != local_region) else {
+            return self.is_sender_for_neighbor(to, partition, origin);
         };
         let regions = self.topology.replicas(partition);
         // One copy per region is enough: send only to the relay, and only if no other replica there is
         // already catching up.
-        let relays = regions.and_then(|regions| regions.get(there)).is_some_and(|replicas| {
-            self.relay(partition, origin.replica, replicas) == Some(to)
-                && !replicas.iter().any(|other| *other != to && self.is_fed(*other, (partition, origin)))
+        let is_relay = regions.and_then(|regions| regions.get(peer_region)).is_some_and(|replicas| {
+            self.choose_relay(partition, origin.replica, replicas) == Some(to)
+                && !replicas
+                    .iter()
+                    .any(|other| *other != to && self.is_catching_up(*other, (partition, origin)))
         });
-        relays && self.is_responsible(partition, origin)
+        is_relay && self.is_cross_region_sender(partition, origin)
     }
 
     /// Returns whether this node should send an origin's entries to the neighbor `to`. The node that wrote
     /// them sends them if it can. Otherwise, one of the region's other replicas is chosen by hash.
-    fn feeds_neighbor(&self, to: ReplicaId, partition: Partition, origin: Origin) -> bool {
+    fn is_sender_for_neighbor(&self, to: ReplicaId, partition: Partition, origin: Origin) -> bool {
         let me = self.topology.me().replica;
         if origin.replica == me || !self.topology.serves(me, partition) {
             return true;
         }
-        let can_feed = |replica: &ReplicaId| {
+        let can_send = |replica: &ReplicaId| {
             *replica != to && self.is_connected(*replica) && self.topology.serves(*replica, partition)
         };
-        let others = || self.topology.neighbours(partition).filter(can_feed);
+        let others = || self.topology.neighbor_replicas(partition).filter(can_send);
         others().all(|other| other != origin.replica)
-            && rendezvous(partition, origin.replica, others().chain([me])) == Some(me)
+            && pick_by_rendezvous_hash(partition, origin.replica, others().chain([me])) == Some(me)
     }
 
-    fn is_fed(&self, peer: ReplicaId, key: (Partition, Origin)) -> bool {
+    fn is_catching_up(&self, peer: ReplicaId, key: (Partition, Origin)) -> bool {
         let link = self.peers.get(&peer).and_then(|peer| peer.link.as_ref());
-        link.is_some_and(|link| link.catch_up.contains_key(&key))
+        link.is_some_and(|link| link.catch_up_ranges.contains_key(&key))
     }
 
     /// Returns whether this node should send an origin's entries to other regions. The node that wrote them
     /// sends them. While that node is unreachable, one replica in its region takes over.
-    fn is_responsible(&self, partition: Partition, origin: Origin) -> bool {
+    fn is_cross_region_sender(&self, partition: Partition, origin: Origin) -> bool {
         let me = self.topology.me().replica;
         if origin.replica == me {
             return true;
@@ -208,7 +230,8 @@ impl Core {
         {
             return false;
         }
-        let connected = self.topology.neighbours(partition).filter(|replica| self.is_connected(*replica));
-        rendezvous(partition, origin.replica, connected.chain([me])) == Some(me)
+        let connected =
+            self.topology.neighbor_replicas(partition).filter(|replica| self.is_connected(*replica));
+        pick_by_rendezvous_hash(partition, origin.replica, connected.chain([me])) == Some(me)
     }
 }

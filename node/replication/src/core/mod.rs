@@ -29,9 +29,8 @@
 mod backpressure;
 mod catch_up;
 mod clock;
-mod company;
 mod confirm;
-mod currency;
+mod connectivity;
 mod digests;
 mod event;
 mod gaps;
@@ -39,9 +38,10 @@ mod gossip;
 mod handover;
 mod lease;
 mod link;
+mod peer_status;
 mod priority;
 mod push;
-mod report;
+mod readiness;
 mod retire;
 mod rollback;
 mod staleness;
@@ -53,49 +53,59 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 pub use clock::ClockBounds;
-pub use company::Company;
+pub use connectivity::RegionConnectivity;
 pub(crate) use digests::PartitionDigests;
-pub use event::{Applied, Beat, CloseReason, Contained, Effect, Event, Hashes, Message};
+pub use event::{
+    CloseReason, Confirmation, Effect, Event, GossipHashes, Heartbeat, Message, RecordComparison,
+};
 pub use handover::Handover;
-pub use lease::{Awaiting, GONE_AFTER, LEASE, LeaseGrant, LeaseRequest, LeaseState};
-pub use report::PeerState;
+pub use lease::{LEASE_DURATION, LeaseGrant, LeaseRequest, LeaseState, NEIGHBOR_TIMEOUT, WriteAckStatus};
+pub use peer_status::PeerState;
 pub use retire::PartitionFloors;
 pub use topology::Topology;
 
-use sojourn_base::env::{Now, StdRng};
-use sojourn_model::session::{Origin, Partition, ReplicaId, Retired, VersionVector};
-use sojourn_storage::engine::{ClockVerdict, DiskMark, Gap};
+// Former names of the items above.
+#[allow(deprecated, reason = "released paths keep working")]
+#[doc(hidden)]
+pub use {
+    self::connectivity::Company,
+    self::event::{Applied, Beat, Contained, Hashes},
+};
 
-use self::clock::ClockWatch;
-use self::confirm::Confirmations;
-use self::currency::Currency;
-use self::digests::{Difference, Repair};
-use self::gaps::GapWatch;
+use sojourn_base::env::{Now, StdRng};
+use sojourn_model::session::{Origin, Partition, ReplicaId, RetiredOrigins, VersionVector};
+use sojourn_storage::engine::{ClockVerdict, DiskWatermark, Gap};
+
+use self::clock::ClockMonitor;
+use self::confirm::RecentConfirmations;
+use self::digests::{DigestMismatch, RepairState};
+use self::gaps::OpenGap;
 use self::lease::Leases;
 use self::link::Link;
-use self::priority::RecentUrgent;
-use self::retire::Retirement;
-use self::staleness::Reported;
-use self::sync::Sync;
+use self::priority::RecentUrgentEntries;
+use self::readiness::Readiness;
+use self::retire::RetirementRound;
+use self::staleness::PeerFreshness;
+use self::sync::LayoutSync;
 use super::config::ReplicationConfig;
 use super::vectors::PartitionVectors;
 
 /// A read-only view of the data that this node's engine stores.
-pub trait Held {
+pub trait LocalState {
     /// Returns the partition's version vector, which covers each origin's entries up to its first gap.
     fn vector(&self, partition: Partition) -> VersionVector;
 
     /// Returns how many of the entries in `wanted` this node lacks in the partition. Entries of retired
     /// origins never count as missing.
-    fn lacking(&self, partition: Partition, wanted: &VersionVector) -> u64 {
-        let held = self.vector(partition);
-        let retired = self.retired(partition);
+    fn count_missing(&self, partition: Partition, wanted: &VersionVector) -> u64 {
+        let local = self.vector(partition);
+        let retired = self.retired_origins(partition);
         let wanted = wanted.dots.iter().filter(|(origin, _)| !retired.contains(**origin));
-        wanted.map(|(origin, seq)| seq.saturating_sub(held.get(origin))).fold(0, u64::saturating_add)
+        wanted.map(|(origin, seq)| seq.saturating_sub(local.get(origin))).fold(0, u64::saturating_add)
     }
 
     /// Returns the partition's retired origins, which its version vector omits.
-    fn retired(&self, partition: Partition) -> Retired;
+    fn retired_origins(&self, partition: Partition) -> RetiredOrigins;
 
     /// Returns the origins that have deferred entries, whose timestamps are still too far in the future.
     fn deferred_origins(&self) -> BTreeSet<Origin>;
@@ -126,33 +136,33 @@ pub struct Core {
     topology: Topology,
     peers: BTreeMap<ReplicaId, Peer>,
     /// The incoming transfers in progress, with the source replica for each partition.
-    transfers: BTreeMap<Partition, ReplicaId>,
+    active_transfers: BTreeMap<Partition, ReplicaId>,
     /// The transfers that are waiting for a free slot, with the source replica for each partition.
-    transfers_waiting: BTreeMap<Partition, ReplicaId>,
+    queued_transfers: BTreeMap<Partition, ReplicaId>,
     /// The progress of syncing the partitions that this node gains in the next layout.
-    sync: Option<Sync>,
+    layout_sync: Option<LayoutSync>,
     /// The gaps in this node's log that are still unfilled.
-    gaps: BTreeMap<Gap, GapWatch>,
+    open_gaps: BTreeMap<Gap, OpenGap>,
     /// The peers and partitions whose digests differ from this node's although the version vectors are equal.
-    differences: BTreeMap<(ReplicaId, Partition), Difference>,
+    digest_mismatches: BTreeMap<(ReplicaId, Partition), DigestMismatch>,
     /// The repair state of each partition that was transferred because its digests differed.
-    repairs: BTreeMap<Partition, Repair>,
+    repairs: BTreeMap<Partition, RepairState>,
     /// The partitions that this node no longer replicates, and whose replicas have all confirmed having this
     /// node's entries. The value is the time since which that has been true without interruption.
-    held_elsewhere: BTreeMap<Partition, Duration>,
+    handed_over_since: BTreeMap<Partition, Duration>,
     /// Whether the records of handed-over partitions are currently being compared with a replica's.
-    comparing: bool,
-    next_gossip: Duration,
-    next_heartbeat: Duration,
-    clock: ClockWatch,
+    is_comparing_records: bool,
+    next_gossip_at: Duration,
+    next_heartbeat_at: Duration,
+    clock_monitor: ClockMonitor,
     /// Whether this node has been connected to a majority of its region at any time since it started.
-    had_company: bool,
+    has_reached_region_majority: bool,
     /// The time at which a starting node stops waiting to connect to a majority of its region.
-    company_until: Duration,
+    region_majority_deadline: Duration,
     leases: Leases,
-    currency: Currency,
-    retirement: Retirement,
-    recent_urgent: RecentUrgent,
+    readiness: Readiness,
+    retirement: RetirementRound,
+    recent_urgent_entries: RecentUrgentEntries,
     /// The throttling deadline that was last emitted in [`Effect::Throttle`].
     throttled_until: Duration,
 }
@@ -167,24 +177,24 @@ struct Peer {
     /// The log sync position in the last heartbeat of the peer's current incarnation.
     synced_block: u64,
     /// The disk position that the peer had reached before its current incarnation started.
-    earlier_disk: DiskMark,
+    previous_disk_mark: DiskWatermark,
     /// When the last message arrived on the most recent closed link that had exchanged version vectors.
-    last_heard: Duration,
+    previous_link_last_message_at: Duration,
     /// The partitions that both this node and the peer replicate.
-    shared: Vec<Partition>,
+    shared_partitions: Vec<Partition>,
     /// The entries that need not be sent again, because the peer has acknowledged them or included them in
     /// its version vectors.
-    delivered: PartitionVectors,
+    delivered_vectors: PartitionVectors,
     /// The entries that the peer's own version vectors are known to cover. An acknowledgment is not enough,
     /// because the peer may have deferred or rejected the entry.
-    confirmed: PartitionVectors,
+    confirmed_vectors: PartitionVectors,
     /// The latest entries that the peer has reported, with the time of each report.
-    reported: Reported,
+    freshness: PeerFreshness,
     /// The peer's position in each partition and origin in which it was behind at the last comparison of
     /// version vectors.
     stalls: BTreeMap<(Partition, Origin), Stall>,
     /// The most recent confirmations that this node has issued for the peer's writes.
-    confirmations: Confirmations,
+    recent_confirmations: RecentConfirmations,
     disconnected_since: Duration,
 }
 
@@ -196,20 +206,20 @@ struct Stall {
 }
 
 /// The inputs and the collected effects of one call to [`Core::handle`].
-struct Context<'a> {
+struct EventContext<'a> {
     now: Duration,
     wall_ms: u64,
-    held: &'a dyn Held,
+    local_state: &'a dyn LocalState,
     rng: &'a mut StdRng,
     effects: Vec<Effect>,
 }
 
-impl Context<'_> {
+impl EventContext<'_> {
     fn send(&mut self, to: ReplicaId, message: Message) {
         self.effects.push(Effect::Send { to, message });
     }
 
-    fn time(&self) -> Now {
+    fn clock_reading(&self) -> Now {
         Now { monotonic: self.now, wall_ms: self.wall_ms }
     }
 }
@@ -218,40 +228,41 @@ impl Core {
     /// Creates the state of a node that has just started and has no links yet.
     #[must_use]
     pub fn new(config: ReplicationConfig, topology: Topology, clock_bounds: ClockBounds, now: Now) -> Self {
-        let began = now.monotonic;
-        let next_gossip = began + Duration::from_millis(config.gossip_interval_ms);
-        let next_heartbeat = began + Duration::from_millis(config.heartbeat_ms);
-        let company_until = began + dialled_within(&config);
-        let clock = ClockWatch::new(clock_bounds, silence_max(&config), company_until, now);
-        let currency = Currency::new(&config, began);
+        let started_at = now.monotonic;
+        let next_gossip_at = started_at + Duration::from_millis(config.gossip_interval_ms);
+        let next_heartbeat_at = started_at + Duration::from_millis(config.heartbeat_ms);
+        let region_majority_deadline = started_at + startup_connect_timeout(&config);
+        let clock_monitor =
+            ClockMonitor::new(clock_bounds, link_silence_max(&config), region_majority_deadline, now);
+        let readiness = Readiness::new(&config, started_at);
         let mut core = Self {
             config,
             topology,
             peers: BTreeMap::new(),
-            transfers: BTreeMap::new(),
-            transfers_waiting: BTreeMap::new(),
-            sync: None,
-            gaps: BTreeMap::new(),
-            differences: BTreeMap::new(),
+            active_transfers: BTreeMap::new(),
+            queued_transfers: BTreeMap::new(),
+            layout_sync: None,
+            open_gaps: BTreeMap::new(),
+            digest_mismatches: BTreeMap::new(),
             repairs: BTreeMap::new(),
-            held_elsewhere: BTreeMap::new(),
-            comparing: false,
-            next_gossip,
-            next_heartbeat,
-            clock,
-            had_company: false,
-            company_until,
-            leases: Leases::new(began),
-            currency,
-            retirement: Retirement::new(began),
-            recent_urgent: RecentUrgent::default(),
+            handed_over_since: BTreeMap::new(),
+            is_comparing_records: false,
+            next_gossip_at,
+            next_heartbeat_at,
+            clock_monitor,
+            has_reached_region_majority: false,
+            region_majority_deadline,
+            leases: Leases::new(started_at),
+            readiness,
+            retirement: RetirementRound::new(started_at),
+            recent_urgent_entries: RecentUrgentEntries::default(),
             throttled_until: Duration::ZERO,
         };
-        core.sync_peers(began);
-        core.sync_neighbors(false, began);
+        core.update_peers(started_at);
+        core.update_neighbors(false, started_at);
         core.plan_sync();
-        core.end_return(began);
-        core.clock.judge(now, core.peers.is_empty());
+        core.finish_recovery_if_ready(started_at);
+        core.clock_monitor.evaluate(now, core.peers.is_empty());
         core
     }
 
@@ -259,13 +270,13 @@ impl Core {
     /// Later changes are emitted as [`Effect::Clock`].
     #[must_use]
     pub fn clock_verdict(&self) -> ClockVerdict {
-        self.clock.verdict()
+        self.clock_monitor.verdict()
     }
 
     /// Returns the monotonic time at which the caller must deliver the next [`Event::Tick`].
     #[must_use]
     pub fn wake_at(&self) -> Duration {
-        self.next_gossip.min(self.next_heartbeat).min(self.leases.wake_at())
+        self.next_gossip_at.min(self.next_heartbeat_at).min(self.leases.wake_at())
     }
 
     /// Returns this node's view of the membership and layout.
@@ -274,238 +285,257 @@ impl Core {
     }
 
     /// Processes one event and returns the resulting effects, which the caller must execute in order.
-    pub fn handle(&mut self, event: Event, now: Now, held: &dyn Held, rng: &mut StdRng) -> Vec<Effect> {
+    pub fn handle(
+        &mut self,
+        event: Event,
+        now: Now,
+        local_state: &dyn LocalState,
+        rng: &mut StdRng,
+    ) -> Vec<Effect> {
         let Now { monotonic, wall_ms } = now;
-        let mut context = Context { now: monotonic, wall_ms, held, rng, effects: Vec::new() };
+        let mut context = EventContext { now: monotonic, wall_ms, local_state, rng, effects: Vec::new() };
         // Check for a pause first, so that a message that was queued during the pause is not taken as
         // current.
-        self.notice_pause(&mut context);
+        self.recover_if_paused(&mut context);
         match event {
             Event::Topology(topology) => self.change_topology(topology, &mut context),
-            Event::Connected { peer, link } => self.connected(peer, link, &mut context),
-            Event::Disconnected { peer, link } => self.disconnected(peer, link, &mut context),
-            Event::Committed(entries) => self.push_own(entries, &mut context),
-            Event::CommitsSkipped => self.compare_with_all(&mut context),
+            Event::Connected { peer, link } => self.on_connected(peer, link, &mut context),
+            Event::Disconnected { peer, link } => self.on_disconnected(peer, link, &mut context),
+            Event::Committed(entries) => self.push_local_writes(entries, &mut context),
+            Event::CommitsSkipped => self.exchange_vectors_with_all_peers(&mut context),
             Event::EntriesApplied { from, link, taken, pass_on } => {
-                self.batch_taken(from, link, taken, &mut context);
-                self.pass_on(from, pass_on, &mut context);
-                self.cover_grants(&mut context);
+                self.acknowledge_batch(from, link, taken, &mut context);
+                self.relay_to_neighbors(from, pass_on, &mut context);
+                self.activate_pending_grants(&mut context);
             }
             Event::EntriesSynced(dots) => self.confirm_to_origins(dots, &mut context),
-            Event::Received { from, link, message } => self.received(from, link, message, &mut context),
-            Event::LogRead { peer, link, page } => self.log_read(peer, link, page, &mut context),
+            Event::Received { from, link, message } => self.on_message(from, link, message, &mut context),
+            Event::LogRead { peer, link, page } => self.on_log_page(peer, link, page, &mut context),
             Event::TransferEnded { partition, brought } => {
-                self.transfer_ended(partition, brought, &mut context);
+                self.on_transfer_ended(partition, brought, &mut context);
             }
-            Event::RecordsCompared(compared) => self.records_compared(compared, &mut context),
-            Event::Release { peer, is_outdated, supports_recovery } => {
-                self.set_outdated(peer, is_outdated);
+            Event::RecordsCompared(compared) => self.on_records_compared(compared, &mut context),
+            Event::PeerCapabilities { peer, lacks_lease_support, supports_recovery } => {
+                self.set_lacks_lease_support(peer, lacks_lease_support);
                 self.peers.entry(peer).and_modify(|peer| peer.supports_recovery = supports_recovery);
             }
-            Event::Dialable { peer, link, is_dialable } => {
-                self.link(peer, link).into_iter().for_each(|link| link.is_dialable = is_dialable);
+            Event::DialabilityChanged { peer, link, is_dialable } => {
+                self.current_link(peer, link).into_iter().for_each(|link| link.is_dialable = is_dialable);
             }
-            Event::Serving(is_serving) => self.set_serving(is_serving, &mut context),
-            Event::LeasesWanted => self.want_leases(&mut context),
+            Event::ServingChanged(is_serving) => self.set_serving(is_serving, &mut context),
+            Event::LeasesNeeded => self.on_leases_needed(&mut context),
             Event::Tick => self.tick(&mut context),
         }
-        self.review_throttle(&mut context);
-        self.review_currency(&mut context);
+        self.update_throttle(&mut context);
+        self.update_serving_deadline(&mut context);
         context.effects
     }
 
-    fn change_topology(&mut self, topology: Topology, context: &mut Context<'_>) {
+    fn change_topology(&mut self, topology: Topology, context: &mut EventContext<'_>) {
         let known_version = self.topology.layout_version();
-        let is_new_placement = topology.placement() != self.topology.placement();
+        let is_new_placement = topology.placement_hash() != self.topology.placement_hash();
         self.topology = topology;
-        self.sync_neighbors(is_new_placement, context.now);
+        self.update_neighbors(is_new_placement, context.now);
         if self.topology.layout_version() > known_version {
-            self.held_elsewhere.clear();
+            self.handed_over_since.clear();
             self.announce_layout(context);
         }
-        let gone: Vec<ReplicaId> =
+        let removed_peers: Vec<ReplicaId> =
             self.peers.keys().copied().filter(|peer| !self.topology.is_peer(*peer)).collect();
-        for peer in gone {
+        for peer in removed_peers {
             if self.peers.remove(&peer).is_some_and(|peer| peer.link.is_some()) {
                 context.effects.push(Effect::Close { peer, reason: CloseReason::Removed });
             }
         }
-        self.clock.retain(|peer| self.topology.is_peer(peer));
+        self.clock_monitor.retain_peers(|peer| self.topology.is_peer(peer));
         // Restart gap detection, because the last entries that a removed node sent may still arrive.
-        self.gaps.clear();
-        self.differences.clear();
+        self.open_gaps.clear();
+        self.digest_mismatches.clear();
         self.retirement.cancel();
-        for peer in self.sync_peers(context.now) {
-            self.compare_vectors(peer, true, context);
+        for peer in self.update_peers(context.now) {
+            self.start_vector_exchange(peer, true, context);
         }
         self.plan_sync();
-        self.request_sync(context);
+        self.request_sync_points(context);
     }
 
     /// Updates each peer's shared partitions from the topology, and adds new peers. Returns the peers whose
     /// shared partitions changed.
-    fn sync_peers(&mut self, now: Duration) -> Vec<ReplicaId> {
+    fn update_peers(&mut self, now: Duration) -> Vec<ReplicaId> {
         let mut changed = Vec::new();
         for id in self.topology.peers() {
-            let shared = self.topology.shared(id);
+            let shared = self.topology.shared_partitions(id);
             let peer = self.peers.entry(id).or_insert_with(|| Peer::new(now));
-            if peer.shared != shared {
+            if peer.shared_partitions != shared {
                 let topology = &self.topology;
-                peer.delivered.retain(|partition, _| topology.holds(id, *partition));
-                peer.confirmed.retain(|partition, _| topology.holds(id, *partition));
-                peer.shared = shared;
+                peer.delivered_vectors.retain(|partition, _| topology.is_replica_of(id, *partition));
+                peer.confirmed_vectors.retain(|partition, _| topology.is_replica_of(id, *partition));
+                peer.shared_partitions = shared;
                 changed.push(id);
             }
         }
         changed
     }
 
-    fn connected(&mut self, origin: Origin, id: u64, context: &mut Context<'_>) {
-        self.send_remembered(origin, context);
+    fn on_connected(&mut self, origin: Origin, link_id: u64, context: &mut EventContext<'_>) {
+        self.send_previous_disk_mark(origin, context);
         let Some(peer) = self.peers.get_mut(&origin.replica) else {
             context.effects.push(Effect::Close { peer: origin.replica, reason: CloseReason::Removed });
             return;
         };
-        let link = Link::new(id, context.now);
+        let link = Link::new(link_id, context.now);
         // Send a heartbeat immediately, so that a node with a wrong clock finds out before it has served for
         // long.
-        context.send(origin.replica, Message::Heartbeat(link.beat(context.time(), context.held)));
-        if let Some(replaced) = peer.link.replace(link).filter(|replaced| replaced.has_vectors) {
-            peer.last_heard = replaced.last_heard;
+        context.send(
+            origin.replica,
+            Message::Heartbeat(link.build_heartbeat(context.clock_reading(), context.local_state)),
+        );
+        if let Some(replaced) = peer.link.replace(link).filter(|replaced| replaced.has_received_vectors) {
+            peer.previous_link_last_message_at = replaced.last_message_at;
         }
         peer.origin = Some(origin);
         // The peer may have crashed and lost unsynced entries, so its earlier reports no longer apply.
-        peer.delivered.clear();
-        peer.confirmed.clear();
-        peer.reported.begin_link(context.held);
+        peer.delivered_vectors.clear();
+        peer.confirmed_vectors.clear();
+        peer.freshness.reset_for_new_link(context.local_state);
         peer.stalls.clear();
-        let again = peer.confirmations.again(origin);
+        let confirmation_to_resend = peer.recent_confirmations.to_resend(origin);
         context.send(origin.replica, Message::LayoutVersion(self.topology.layout_version()));
-        if let Some(applied) = again {
+        if let Some(applied) = confirmation_to_resend {
             context.send(origin.replica, Message::Applied(applied));
         }
         // The peer also sends its vectors when the link opens, so no reply is needed.
-        self.compare_vectors(origin.replica, false, context);
+        self.start_vector_exchange(origin.replica, false, context);
         self.reset_neighbor(origin.replica, true, context.now);
-        self.request_sync(context);
+        self.request_sync_points(context);
     }
 
-    fn disconnected(&mut self, replica: ReplicaId, id: u64, context: &mut Context<'_>) {
+    fn on_disconnected(&mut self, replica: ReplicaId, link_id: u64, context: &mut EventContext<'_>) {
         let Some(peer) = self.peers.get_mut(&replica) else { return };
-        let Some(link) = peer.link.take_if(|link| link.id == id) else { return };
+        let Some(link) = peer.link.take_if(|link| link.id == link_id) else { return };
         peer.disconnected_since = context.now;
-        if link.has_vectors {
-            peer.last_heard = link.last_heard;
+        if link.has_received_vectors {
+            peer.previous_link_last_message_at = link.last_message_at;
         }
-        self.stop_awaiting(replica);
-        self.differences.retain(|(of, _), _| *of != replica);
+        self.drop_backlog(replica);
+        self.digest_mismatches.retain(|(other, _), _| *other != replica);
         self.reset_neighbor(replica, false, context.now);
-        self.reroute(replica, link, context);
+        self.reroute_relayed_entries(replica, link, context);
     }
 
-    fn received(&mut self, from: ReplicaId, id: u64, message: Message, context: &mut Context<'_>) {
-        let Some(link) = self.link(from, id) else { return };
-        link.last_heard = context.now;
+    fn on_message(
+        &mut self,
+        from: ReplicaId,
+        link_id: u64,
+        message: Message,
+        context: &mut EventContext<'_>,
+    ) {
+        let Some(link) = self.current_link(from, link_id) else { return };
+        link.last_message_at = context.now;
         match message {
-            Message::BatchAck { entries } => self.batch_ack(from, entries, context),
-            Message::Hashes(theirs) => self.hashes(from, theirs, context),
-            Message::Digests(digests) => self.digests(from, &digests, context),
+            Message::BatchAck { entries } => self.on_batch_ack(from, entries, context),
+            Message::Hashes(peer_hashes) => self.on_gossip_hashes(from, peer_hashes, context),
+            Message::Digests(digests) => self.on_digests(from, &digests, context),
             Message::Vectors { vectors, reply_wanted } => {
-                self.vectors(from, vectors, reply_wanted, context);
+                self.on_vectors(from, vectors, reply_wanted, context);
             }
-            Message::LogTruncated(partitions) => self.log_truncated(from, partitions, context),
-            Message::LayoutVersion(_) => self.request_sync(context),
+            Message::LogTruncated(partitions) => self.queue_transfers(from, partitions, context),
+            Message::LayoutVersion(_) => self.request_sync_points(context),
             Message::SyncRequest { layout_version, partitions } => {
-                self.sync_request(from, layout_version, partitions, context);
+                self.on_sync_request(from, layout_version, partitions, context);
             }
             Message::SyncPoint { layout_version, vectors } => {
-                self.sync_point(from, layout_version, vectors, context);
+                self.on_sync_points(from, layout_version, vectors, context);
             }
-            Message::GapsAsked(gaps) => Self::gaps_asked(from, gaps, context),
-            Message::GapsShared(gaps) => self.gaps_shared(from, &gaps, context),
-            Message::Seen(vectors) => self.seen(from, vectors, context),
-            Message::Heartbeat(beat) => self.beat(from, beat, context),
+            Message::GapsAsked(gaps) => Self::on_gap_query(from, gaps, context),
+            Message::GapsShared(gaps) => self.on_gap_response(from, &gaps, context),
+            Message::Seen(vectors) => self.on_latest_entries(from, vectors, context),
+            Message::Heartbeat(beat) => self.on_heartbeat(from, beat, context),
             Message::LeaseRequest(request) => self.grant_lease(from, request, context),
-            Message::LeaseGrant(grant) => self.take_grant(from, grant, context),
-            Message::RetireProposal { round, floors } => self.vote(from, round, &floors, context),
-            Message::RetireVote { round, rejected } => self.count_vote(from, round, &rejected, context),
-            Message::Retired(floors) => self.follow_retirement(from, floors, context),
-            Message::Remembered(mark) => context.effects.push(Effect::CompareDisk(mark)),
+            Message::LeaseGrant(grant) => self.on_lease_grant(from, grant, context),
+            Message::RetireProposal { round, floors } => {
+                self.on_retire_proposal(from, round, &floors, context)
+            }
+            Message::RetireVote { round, rejected } => self.on_retire_vote(from, round, &rejected, context),
+            Message::OriginsRetired(floors) => self.on_origins_retired(from, floors, context),
+            Message::PreviousDiskMark(mark) => context.effects.push(Effect::CheckDiskRollback(mark)),
             // Confirmations matter only to the writes that wait for them. They do not change the core's
             // state.
             Message::Applied(_) => {}
         }
     }
 
-    fn seen(&mut self, from: ReplicaId, vectors: PartitionVectors, context: &Context<'_>) {
-        self.await_own_writes(from, &vectors, context);
+    fn on_latest_entries(&mut self, from: ReplicaId, vectors: PartitionVectors, context: &EventContext<'_>) {
+        self.track_peer_writes(from, &vectors, context);
         if let Some(peer) = self.peers.get_mut(&from) {
-            peer.reported.hear(vectors);
+            peer.freshness.record_report(vectors);
         }
     }
 
-    fn beat(&mut self, from: ReplicaId, beat: Beat, context: &mut Context<'_>) {
+    fn on_heartbeat(&mut self, from: ReplicaId, beat: Heartbeat, context: &mut EventContext<'_>) {
         let Some(peer) = self.peers.get_mut(&from) else { return };
         let Some(link) = &mut peer.link else { return };
         peer.synced_block = beat.synced_block;
-        let is_first = link.is_unheard();
-        let round_trip = link.heard(beat, context.now);
-        let echoed = Duration::from_micros(beat.echo_us);
+        let is_first = link.is_awaiting_first_heartbeat();
+        let round_trip = link.record_heartbeat(beat, context.now);
+        let echoed_sent_at = Duration::from_micros(beat.echo_us);
         // The link is ordered, so the peer has by now reported everything that it had when it received the
         // echoed heartbeat.
-        if round_trip.is_some() && echoed <= context.now {
-            peer.reported.date(echoed, context.held);
+        if round_trip.is_some() && echoed_sent_at <= context.now {
+            peer.freshness.mark_reported_through(echoed_sent_at, context.local_state);
         }
         // Echo the first heartbeat immediately, so that the peer can measure the round trip without waiting
         // for the next interval.
         if is_first {
-            self.send_beat(from, &mut PartitionVectors::new(), context);
+            self.send_heartbeat(from, &mut PartitionVectors::new(), context);
         }
         if let Some(round_trip) = round_trip.filter(|_| beat.wall_ms > 0) {
-            self.clock.heard(from, beat.wall_ms, round_trip, context.time());
-            self.judge_clock(context);
+            self.clock_monitor.record_peer_clock(from, beat.wall_ms, round_trip, context.clock_reading());
+            self.check_clock(context);
         }
     }
 
-    fn judge_clock(&mut self, context: &mut Context<'_>) {
-        context.effects.extend(self.clock.judge(context.time(), self.peers.is_empty()).map(Effect::Clock));
+    fn check_clock(&mut self, context: &mut EventContext<'_>) {
+        context.effects.extend(
+            self.clock_monitor.evaluate(context.clock_reading(), self.peers.is_empty()).map(Effect::Clock),
+        );
     }
 
-    fn tick(&mut self, context: &mut Context<'_>) {
-        self.tick_currency(context);
+    fn tick(&mut self, context: &mut EventContext<'_>) {
+        self.tick_readiness(context);
         self.tick_leases(self.wake_at(), context);
-        self.judge_clock(context);
+        self.check_clock(context);
         let interval = Duration::from_millis(self.config.heartbeat_ms);
-        let silence_max = silence_max(&self.config);
-        let beat_due = context.now >= self.next_heartbeat;
-        let mut heard = Vec::new();
+        let silence_max = link_silence_max(&self.config);
+        let is_heartbeat_due = context.now >= self.next_heartbeat_at;
+        let mut live_peers = Vec::new();
         for (id, peer) in &self.peers {
             let Some(link) = &peer.link else { continue };
-            if context.now.saturating_sub(link.last_heard) > silence_max {
+            if context.now.saturating_sub(link.last_message_at) > silence_max {
                 context.effects.push(Effect::Close { peer: *id, reason: CloseReason::Silent });
             } else {
-                heard.push(*id);
+                live_peers.push(*id);
             }
         }
-        if beat_due {
-            let mut seen = PartitionVectors::new();
-            for id in heard {
-                self.send_beat(id, &mut seen, context);
+        if is_heartbeat_due {
+            let mut latest_cache = PartitionVectors::new();
+            for id in live_peers {
+                self.send_heartbeat(id, &mut latest_cache, context);
             }
-            self.next_heartbeat = context.now + interval;
+            self.next_heartbeat_at = context.now + interval;
         }
-        if context.now >= self.next_gossip {
-            self.gossip(context);
-            self.request_sync(context);
-            self.check_sync(context);
-            self.watch_gaps(context);
+        if context.now >= self.next_gossip_at {
+            self.start_gossip_round(context);
+            self.request_sync_points(context);
+            self.check_sync_progress(context);
+            self.check_gaps(context);
             self.propose_retirement(context);
         }
     }
 
     /// Returns the peer's open link, or `None` if link `link_id` has been closed or replaced.
-    fn link(&mut self, peer: ReplicaId, id: u64) -> Option<&mut Link> {
-        self.peers.get_mut(&peer)?.link.as_mut().filter(|link| link.id == id)
+    fn current_link(&mut self, peer: ReplicaId, link_id: u64) -> Option<&mut Link> {
+        self.peers.get_mut(&peer)?.link.as_mut().filter(|link| link.id == link_id)
     }
 
     fn is_connected(&self, replica: ReplicaId) -> bool {
@@ -514,12 +544,12 @@ impl Core {
 }
 
 /// Returns how long after startup it can take a running peer to connect and send a heartbeat.
-fn dialled_within(config: &ReplicationConfig) -> Duration {
+fn startup_connect_timeout(config: &ReplicationConfig) -> Duration {
     Duration::from_millis(config.reconnect_ms_max + 2 * config.heartbeat_ms)
 }
 
 /// Returns how long a link may be silent before it is closed.
-fn silence_max(config: &ReplicationConfig) -> Duration {
+fn link_silence_max(config: &ReplicationConfig) -> Duration {
     Duration::from_millis(config.heartbeat_ms) * config.heartbeat_misses_max
 }
 
@@ -530,24 +560,29 @@ impl Peer {
             origin: None,
             supports_recovery: true,
             synced_block: 0,
-            earlier_disk: DiskMark::default(),
-            last_heard: now,
-            shared: Vec::new(),
-            delivered: PartitionVectors::new(),
-            confirmed: PartitionVectors::new(),
-            reported: Reported::default(),
+            previous_disk_mark: DiskWatermark::default(),
+            previous_link_last_message_at: now,
+            shared_partitions: Vec::new(),
+            delivered_vectors: PartitionVectors::new(),
+            confirmed_vectors: PartitionVectors::new(),
+            freshness: PeerFreshness::default(),
             stalls: BTreeMap::new(),
-            confirmations: Confirmations::default(),
+            recent_confirmations: RecentConfirmations::default(),
             disconnected_since: now,
         }
     }
 
-    fn covers(&self, partition: Partition, origin: Origin, seq: u64) -> bool {
-        self.delivered.get(&partition).is_some_and(|vector| vector.get(&origin) >= seq)
+    fn is_delivered(&self, partition: Partition, origin: Origin, seq: u64) -> bool {
+        self.delivered_vectors.get(&partition).is_some_and(|vector| vector.get(&origin) >= seq)
     }
 }
 
 #[cfg(test)]
 mod harness;
+
+// Deprecated. A type alias cannot stand in for a trait or a constructor.
+#[doc(hidden)]
+pub use self::LocalState as Held;
+
 #[cfg(test)]
 mod tests;

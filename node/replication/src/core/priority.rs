@@ -11,8 +11,8 @@ use std::sync::Arc;
 use sojourn_model::session::ReplicaId;
 use sojourn_storage::engine::LogEntry;
 
-use super::link::{Outbound, cost_bytes};
-use super::{Context, Core};
+use super::link::{OutboundEntry, entry_size_bytes};
+use super::{Core, EventContext};
 
 /// The smallest catch-up backlog that urgent entries overtake. A shorter backlog arrives within about one log
 /// page anyway.
@@ -21,19 +21,19 @@ const BACKLOG_ENTRIES_MIN: u64 = 256;
 /// This node's most recent urgent entries, which are sent first to a peer that reconnects. They are kept in
 /// memory because the log has no index of urgent entries.
 #[derive(Default)]
-pub(super) struct RecentUrgent {
+pub(super) struct RecentUrgentEntries {
     entries: VecDeque<Arc<LogEntry>>,
     bytes: usize,
 }
 
-impl RecentUrgent {
-    pub(super) fn remember(&mut self, entry: &Arc<LogEntry>, bytes_max: usize) {
-        self.bytes += cost_bytes(entry);
+impl RecentUrgentEntries {
+    pub(super) fn push_bounded(&mut self, entry: &Arc<LogEntry>, bytes_max: usize) {
+        self.bytes += entry_size_bytes(entry);
         self.entries.push_back(entry.clone());
         while self.bytes > bytes_max
             && let Some(oldest) = self.entries.pop_front()
         {
-            self.bytes -= cost_bytes(&oldest);
+            self.bytes -= entry_size_bytes(&oldest);
         }
     }
 }
@@ -46,19 +46,26 @@ impl Core {
 
     /// Queues the recent urgent entries that fall within a peer's catch-up ranges, so that they arrive ahead
     /// of the backlog.
-    pub(super) fn send_urgent_first(&mut self, to: ReplicaId, context: &Context<'_>) {
-        let count = self.topology.partition_count();
+    pub(super) fn queue_missed_urgent_entries(&mut self, to: ReplicaId, context: &EventContext<'_>) {
+        let partition_count = self.topology.partition_count();
         let Some(link) = self.peers.get_mut(&to).and_then(|peer| peer.link.as_mut()) else { return };
         let bytes_max = self.config.buffer_bytes_max.saturating_sub(link.buffered_bytes());
-        let backlog: u64 = link.catch_up.values().map(|range| range.until.saturating_sub(range.after)).sum();
+        let backlog: u64 =
+            link.catch_up_ranges.values().map(|range| range.until_seq.saturating_sub(range.after_seq)).sum();
         if backlog < BACKLOG_ENTRIES_MIN {
             return;
         }
-        for entry in &self.recent_urgent.entries {
-            let range = link.catch_up.get(&(entry.key.partition(count), entry.origin));
-            if let Some(range) = range.filter(|range| (range.after + 1..=range.until).contains(&entry.seq)) {
-                let outbound = Outbound { entry: entry.clone(), relay: range.relay, since: context.now };
-                link.urgent.push_within(outbound, bytes_max);
+        for entry in &self.recent_urgent_entries.entries {
+            let range = link.catch_up_ranges.get(&(entry.key.partition(partition_count), entry.origin));
+            if let Some(range) =
+                range.filter(|range| (range.after_seq + 1..=range.until_seq).contains(&entry.seq))
+            {
+                let outbound = OutboundEntry {
+                    entry: entry.clone(),
+                    should_relay: range.should_relay,
+                    queued_at: context.now,
+                };
+                link.urgent_queue.push_if_fits(outbound, bytes_max);
             }
         }
     }

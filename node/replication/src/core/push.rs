@@ -6,37 +6,37 @@ use std::sync::Arc;
 use sojourn_model::session::{Partition, ReplicaId};
 use sojourn_storage::engine::LogEntry;
 
-use super::link::{Link, Outbound, Placement};
-use super::topology::rendezvous;
-use super::{CloseReason, Context, Core, Effect, Message};
+use super::link::{DeliveryPath, Link, OutboundEntry};
+use super::topology::pick_by_rendezvous_hash;
+use super::{CloseReason, Core, Effect, EventContext, Message};
 
 impl Core {
     /// Sends this node's new writes to the other replicas in its region, and to one relay in each other
     /// region.
-    pub(super) fn push_own(&mut self, entries: Vec<Arc<LogEntry>>, context: &mut Context<'_>) {
-        let mut touched = BTreeSet::new();
+    pub(super) fn push_local_writes(&mut self, entries: Vec<Arc<LogEntry>>, context: &mut EventContext<'_>) {
+        let mut peers_to_flush = BTreeSet::new();
         for entry in entries {
             let partition = entry.key.partition(self.topology.partition_count());
             if entry.is_urgent() {
-                self.recent_urgent.remember(&entry, self.urgent_bytes_max());
+                self.recent_urgent_entries.push_bounded(&entry, self.urgent_bytes_max());
             }
-            for (to, relay) in self.destinations(partition, entry.origin.replica) {
+            for (to, relay) in self.push_destinations(partition, entry.origin.replica) {
                 self.enqueue(to, partition, &entry, relay, context);
-                touched.insert(to);
+                peers_to_flush.insert(to);
             }
         }
-        self.flush_all(touched, context);
+        self.flush_all(peers_to_flush, context);
     }
 
     /// Returns the peers to push a partition's entry to, each with a flag that says whether it must relay the
     /// entry.
-    fn destinations(&self, partition: Partition, origin: ReplicaId) -> Vec<(ReplicaId, bool)> {
+    fn push_destinations(&self, partition: Partition, origin: ReplicaId) -> Vec<(ReplicaId, bool)> {
         let Some(regions) = self.topology.replicas(partition) else { return Vec::new() };
         let mut destinations: Vec<(ReplicaId, bool)> =
-            self.topology.neighbours(partition).map(|neighbour| (neighbour, false)).collect();
+            self.topology.neighbor_replicas(partition).map(|neighbor| (neighbor, false)).collect();
         for (region, replicas) in regions {
             if region != self.topology.region()
-                && let Some(relay) = self.relay(partition, origin, replicas)
+                && let Some(relay) = self.choose_relay(partition, origin, replicas)
             {
                 destinations.push((relay, replicas.len() > 1));
             }
@@ -46,7 +46,7 @@ impl Core {
 
     /// Chooses which of a region's connected `replicas` relays the entries of `origin`. A lagging replica is
     /// chosen only if there is no other.
-    pub(super) fn relay(
+    pub(super) fn choose_relay(
         &self,
         partition: Partition,
         origin: ReplicaId,
@@ -54,8 +54,12 @@ impl Core {
     ) -> Option<ReplicaId> {
         let link = |replica: &ReplicaId| self.peers.get(replica).and_then(|peer| peer.link.as_ref());
         let keeps_up = |replica: &ReplicaId| link(replica).is_some_and(|link| link.lagging_since.is_none());
-        rendezvous(partition, origin, replicas.iter().copied().filter(keeps_up)).or_else(|| {
-            rendezvous(partition, origin, replicas.iter().copied().filter(|replica| link(replica).is_some()))
+        pick_by_rendezvous_hash(partition, origin, replicas.iter().copied().filter(keeps_up)).or_else(|| {
+            pick_by_rendezvous_hash(
+                partition,
+                origin,
+                replicas.iter().copied().filter(|replica| link(replica).is_some()),
+            )
         })
     }
 
@@ -64,8 +68,8 @@ impl Core {
         to: ReplicaId,
         partition: Partition,
         entry: &Arc<LogEntry>,
-        relay: bool,
-        context: &Context<'_>,
+        should_relay: bool,
+        context: &EventContext<'_>,
     ) {
         // Keep a neighbor's entries in order: its acknowledgments count only without gaps, and Redis writes
         // wait for them.
@@ -73,23 +77,24 @@ impl Core {
         let urgent_bytes_max = self.urgent_bytes_max();
         let config = &self.config;
         let Some(peer) = self.peers.get_mut(&to) else { return };
-        if peer.covers(partition, entry.origin, entry.seq) {
+        if peer.is_delivered(partition, entry.origin, entry.seq) {
             return;
         }
         let Some(link) = &mut peer.link else { return };
-        let outbound = Outbound { entry: entry.clone(), relay, since: context.now };
+        let outbound = OutboundEntry { entry: entry.clone(), should_relay, queued_at: context.now };
         let bulk_bytes_max = config.buffer_bytes_max - urgent_bytes_max;
-        let is_delayed = link.enqueue(partition, outbound, in_order, bulk_bytes_max) == Placement::Log
-            || link.in_flight_bytes + link.waiting.bytes() > config.in_flight_bytes_max;
+        let is_delayed = link.enqueue(partition, outbound, in_order, bulk_bytes_max)
+            == DeliveryPath::CatchUpFromLog
+            || link.in_flight_bytes + link.send_queue.bytes() > config.in_flight_bytes_max;
         // An urgent entry that would be delayed gets a second copy, which is sent ahead of the backlog.
         if is_delayed && entry.is_urgent() {
-            let room = config.buffer_bytes_max.saturating_sub(link.buffered_bytes());
-            let outbound = Outbound { entry: entry.clone(), relay, since: context.now };
-            link.urgent.push_within(outbound, link.urgent.bytes() + room);
+            let bytes_free = config.buffer_bytes_max.saturating_sub(link.buffered_bytes());
+            let outbound = OutboundEntry { entry: entry.clone(), should_relay, queued_at: context.now };
+            link.urgent_queue.push_if_fits(outbound, link.urgent_queue.bytes() + bytes_free);
         }
     }
 
-    fn flush_all(&mut self, peers: BTreeSet<ReplicaId>, context: &mut Context<'_>) {
+    fn flush_all(&mut self, peers: BTreeSet<ReplicaId>, context: &mut EventContext<'_>) {
         for peer in peers {
             self.flush(peer, context);
         }
@@ -97,56 +102,62 @@ impl Core {
 
     /// Sends a peer as many queued entries as the flow-control window allows, then continues its catch-up
     /// from the log.
-    pub(super) fn flush(&mut self, to: ReplicaId, context: &mut Context<'_>) {
+    pub(super) fn flush(&mut self, to: ReplicaId, context: &mut EventContext<'_>) {
         let config = &self.config;
         let Some(link) = self.peers.get_mut(&to).and_then(|peer| peer.link.as_mut()) else { return };
         while let Some((entries, relay)) = link.take_batch(config) {
             context.effects.push(Effect::SendEntries { to, entries, relay });
         }
-        self.read_log(to, context);
+        self.request_log_page(to, context);
     }
 
     /// Acknowledges a received batch of `entries` entries, whether or not the engine applied them.
-    pub(super) fn batch_taken(&mut self, from: ReplicaId, id: u64, entries: u64, context: &mut Context<'_>) {
-        let Some(link) = self.link(from, id) else { return };
-        link.last_heard = context.now;
-        link.taken += entries;
-        let entries = link.taken;
+    pub(super) fn acknowledge_batch(
+        &mut self,
+        from: ReplicaId,
+        link_id: u64,
+        entries: u64,
+        context: &mut EventContext<'_>,
+    ) {
+        let Some(link) = self.current_link(from, link_id) else { return };
+        link.last_message_at = context.now;
+        link.entries_received += entries;
+        let entries = link.entries_received;
         context.send(from, Message::BatchAck { entries });
     }
 
     /// Forwards entries to the other replicas in this region, for which this node is the relay.
-    pub(super) fn pass_on(
+    pub(super) fn relay_to_neighbors(
         &mut self,
         from: ReplicaId,
         entries: Vec<Arc<LogEntry>>,
-        context: &mut Context<'_>,
+        context: &mut EventContext<'_>,
     ) {
-        let mut touched = BTreeSet::new();
+        let mut peers_to_flush = BTreeSet::new();
         for entry in entries {
             let partition = entry.key.partition(self.topology.partition_count());
-            let neighbours: Vec<ReplicaId> = self.topology.neighbours(partition).collect();
-            for to in neighbours.into_iter().filter(|to| *to != from && *to != entry.origin.replica) {
+            let neighbors: Vec<ReplicaId> = self.topology.neighbor_replicas(partition).collect();
+            for to in neighbors.into_iter().filter(|to| *to != from && *to != entry.origin.replica) {
                 self.enqueue(to, partition, &entry, false, context);
-                touched.insert(to);
+                peers_to_flush.insert(to);
             }
         }
-        self.flush_all(touched, context);
+        self.flush_all(peers_to_flush, context);
     }
 
     /// Handles a peer's cumulative acknowledgment: marks the entries as delivered, and sends more into the
     /// freed window.
-    pub(super) fn batch_ack(&mut self, from: ReplicaId, entries: u64, context: &mut Context<'_>) {
-        let count = self.topology.partition_count();
+    pub(super) fn on_batch_ack(&mut self, from: ReplicaId, entries: u64, context: &mut EventContext<'_>) {
+        let partition_count = self.topology.partition_count();
         let Some(peer) = self.peers.get_mut(&from) else { return };
         let Some(link) = &mut peer.link else { return };
-        let Some(confirmed) = link.confirm(entries, context.now) else {
+        let Some(acked) = link.apply_ack(entries, context.now) else {
             context.effects.push(Effect::Close { peer: from, reason: CloseReason::Protocol });
             return;
         };
-        for outbound in confirmed {
+        for outbound in acked {
             let entry = outbound.entry;
-            let vector = peer.delivered.entry(entry.key.partition(count)).or_default();
+            let vector = peer.delivered_vectors.entry(entry.key.partition(partition_count)).or_default();
             // A version vector has no gaps, so an entry that was delivered out of order, such as an urgent
             // copy, cannot advance it.
             if vector.get(&entry.origin) + 1 == entry.seq {
@@ -158,19 +169,25 @@ impl Core {
 
     /// Sends the unacknowledged entries of a disconnected relay through another relay in its region. The
     /// disconnected node catches up when it reconnects and exchanges version vectors.
-    pub(super) fn reroute(&mut self, gone: ReplicaId, link: Link, context: &mut Context<'_>) {
-        let mut touched = BTreeSet::new();
-        for outbound in link.into_unconfirmed().filter(|outbound| outbound.relay) {
+    pub(super) fn reroute_relayed_entries(
+        &mut self,
+        old_relay: ReplicaId,
+        link: Link,
+        context: &mut EventContext<'_>,
+    ) {
+        let mut peers_to_flush = BTreeSet::new();
+        for outbound in link.into_unacked_entries().filter(|outbound| outbound.should_relay) {
             let entry = outbound.entry;
             let partition = entry.key.partition(self.topology.partition_count());
-            let region = self.topology.region_of(gone);
+            let region = self.topology.region_of(old_relay);
             let replicas = region.and_then(|region| self.topology.replicas(partition)?.get(region));
-            let other = replicas.and_then(|replicas| self.relay(partition, entry.origin.replica, replicas));
-            if let Some(to) = other {
+            let new_relay =
+                replicas.and_then(|replicas| self.choose_relay(partition, entry.origin.replica, replicas));
+            if let Some(to) = new_relay {
                 self.enqueue(to, partition, &entry, true, context);
-                touched.insert(to);
+                peers_to_flush.insert(to);
             }
         }
-        self.flush_all(touched, context);
+        self.flush_all(peers_to_flush, context);
     }
 }

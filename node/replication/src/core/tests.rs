@@ -8,9 +8,9 @@ use sojourn_storage::engine::LogEntry;
 use super::harness::*;
 use super::*;
 
-const REGIONS: [u16; 2] = [3, 3];
+const REGION_SIZES: [u16; 2] = [3, 3];
 
-fn small() -> ReplicationConfig {
+fn small_buffer_config() -> ReplicationConfig {
     ReplicationConfig {
         buffer_bytes_max: 4_000,
         in_flight_bytes_max: 2_000,
@@ -21,187 +21,211 @@ fn small() -> ReplicationConfig {
 }
 
 /// A single replication core without a network, whose effects the test inspects directly.
-struct Lone {
+struct StandaloneNode {
     core: Core,
-    log: Log,
+    engine: FakeEngine,
     rng: StdRng,
 }
 
-impl Lone {
+impl StandaloneNode {
     fn new(me: u16, regions: &[u16]) -> Self {
         let core = Core::new(
             ReplicationConfig::default(),
             topology(me, regions),
             CLOCK_BOUNDS,
-            at_wall(Duration::ZERO),
+            clock_at(Duration::ZERO),
         );
-        Self { core, log: Log::default(), rng: StdRng::seed_from_u64(1) }
+        Self { core, engine: FakeEngine::default(), rng: StdRng::seed_from_u64(1) }
     }
 
-    fn at(&mut self, ms: u64, event: Event) -> Vec<Effect> {
+    fn handle_at(&mut self, ms: u64, event: Event) -> Vec<Effect> {
         let mut effects =
-            self.core.handle(event, at_wall(Duration::from_millis(ms)), &self.log, &mut self.rng);
-        effects.retain(|effect| !matches!(effect, Effect::Current { .. }));
+            self.core.handle(event, clock_at(Duration::from_millis(ms)), &self.engine, &mut self.rng);
+        effects.retain(|effect| !matches!(effect, Effect::SetServingDeadline { .. }));
         effects
     }
 
     fn connect(&mut self, peer: u16) {
         let link = peer.into();
-        self.at(0, Event::Connected { peer: origin(peer), link });
+        self.handle_at(0, Event::Connected { peer: origin(peer), link });
         let vectors = (0..4).map(|partition| (Partition(partition), VersionVector::default())).collect();
         self.receive(0, peer, Message::Vectors { vectors, reply_wanted: false });
     }
 
     fn receive(&mut self, ms: u64, peer: u16, message: Message) -> Vec<Effect> {
-        self.at(ms, Event::Received { from: ReplicaId(peer), link: peer.into(), message })
+        self.handle_at(ms, Event::Received { from: ReplicaId(peer), link: peer.into(), message })
     }
 }
 
 fn entry(replica: u16, seq: u64) -> Arc<LogEntry> {
     let fragment = Bytes::from_static(b"fragment");
-    Arc::new(LogEntry { origin: origin(replica), seq, key: key(0), ack: true, fragment, trace: None })
+    Arc::new(LogEntry {
+        origin: origin(replica),
+        seq,
+        key: key_in_partition(0),
+        ack: true,
+        fragment,
+        trace: None,
+    })
 }
 
-fn sent(to: u16, entries: &[Arc<LogEntry>], relay: bool) -> Effect {
+fn send_entries_effect(to: u16, entries: &[Arc<LogEntry>], relay: bool) -> Effect {
     Effect::SendEntries { to: ReplicaId(to), entries: entries.to_vec(), relay }
 }
 
 #[test]
-fn own_entries_go_to_the_region_and_one_relay() {
-    let mut node = Lone::new(1, &REGIONS);
+fn pushes_local_writes_to_neighbors_and_one_relay() {
+    let mut node = StandaloneNode::new(1, &REGION_SIZES);
     for peer in 2..=6 {
         node.connect(peer);
     }
-    let effects = node.at(1, Event::Committed(vec![entry(1, 1), entry(1, 2)]));
+    let effects = node.handle_at(1, Event::Committed(vec![entry(1, 1), entry(1, 2)]));
     let both = [entry(1, 1), entry(1, 2)];
-    assert_eq!(effects, [sent(2, &both, false), sent(3, &both, false), sent(6, &both, true)]);
+    assert_eq!(
+        effects,
+        [
+            send_entries_effect(2, &both, false),
+            send_entries_effect(3, &both, false),
+            send_entries_effect(6, &both, true)
+        ]
+    );
 }
 
 #[test]
-fn a_relay_that_goes_is_replaced_and_loses_nothing() {
-    let mut node = Lone::new(1, &REGIONS);
+fn reroutes_unacked_entries_when_relay_disconnects() {
+    let mut node = StandaloneNode::new(1, &REGION_SIZES);
     for peer in 4..=6 {
         node.connect(peer);
     }
-    assert_eq!(node.at(1, Event::Committed(vec![entry(1, 1)])), [sent(6, &[entry(1, 1)], true)]);
-    let effects = node.at(2, Event::Disconnected { peer: ReplicaId(6), link: 6 });
-    assert_eq!(effects, [sent(5, &[entry(1, 1)], true)]);
-    assert_eq!(node.at(3, Event::Disconnected { peer: ReplicaId(5), link: 999 }), [], "an older link");
+    assert_eq!(
+        node.handle_at(1, Event::Committed(vec![entry(1, 1)])),
+        [send_entries_effect(6, &[entry(1, 1)], true)]
+    );
+    let effects = node.handle_at(2, Event::Disconnected { peer: ReplicaId(6), link: 6 });
+    assert_eq!(effects, [send_entries_effect(5, &[entry(1, 1)], true)]);
+    assert_eq!(node.handle_at(3, Event::Disconnected { peer: ReplicaId(5), link: 999 }), [], "an older link");
 }
 
 #[test]
-fn a_relay_passes_on_confirms_and_does_not_send_back() {
-    let mut node = Lone::new(4, &REGIONS);
+fn relay_forwards_to_neighbors_and_confirms_to_origin() {
+    let mut node = StandaloneNode::new(4, &REGION_SIZES);
     for peer in [1, 5, 6] {
         node.connect(peer);
     }
     let event = Event::EntriesApplied { from: ReplicaId(1), link: 1, taken: 2, pass_on: vec![entry(1, 1)] };
-    let applied = Applied { incarnation: 1, dots: vec![(Partition(0), 1)] };
+    let applied = Confirmation { incarnation: 1, dots: vec![(Partition(0), 1)] };
     let expected = [
         Effect::Send { to: ReplicaId(1), message: Message::BatchAck { entries: 2 } },
-        sent(5, &[entry(1, 1)], false),
-        sent(6, &[entry(1, 1)], false),
+        send_entries_effect(5, &[entry(1, 1)], false),
+        send_entries_effect(6, &[entry(1, 1)], false),
     ];
-    assert_eq!(node.at(1, event), expected);
+    assert_eq!(node.handle_at(1, event), expected);
     let synced = Event::EntriesSynced(vec![(Partition(0), Dot { origin: origin(1), seq: 1 })]);
     let confirmation = Effect::Send { to: ReplicaId(1), message: Message::Applied(applied) };
-    assert_eq!(node.at(1, synced), [confirmation]);
+    assert_eq!(node.handle_at(1, synced), [confirmation]);
 }
 
 #[test]
-fn what_a_peer_is_known_to_hold_is_not_sent() {
-    let mut node = Lone::new(1, &[2]);
+fn skips_entries_that_peer_already_has() {
+    let mut node = StandaloneNode::new(1, &[2]);
     node.connect(2);
     let vectors = BTreeMap::from([(Partition(0), VersionVector::from(crdts::Dot::new(origin(1), 5)))]);
     node.receive(1, 2, Message::Vectors { vectors, reply_wanted: false });
-    let effects = node.at(2, Event::Committed(vec![entry(1, 5), entry(1, 6)]));
-    assert_eq!(effects, [sent(2, &[entry(1, 6)], false)]);
+    let effects = node.handle_at(2, Event::Committed(vec![entry(1, 5), entry(1, 6)]));
+    assert_eq!(effects, [send_entries_effect(2, &[entry(1, 6)], false)]);
 }
 
 #[test]
-fn what_a_peer_took_from_the_link_it_has_not_said_to_hold() {
-    let mut node = Lone::new(1, &[2]);
+fn batch_ack_does_not_prove_that_peer_stores_entry() {
+    let mut node = StandaloneNode::new(1, &[2]);
     node.connect(2);
     let vector = VersionVector::from(crdts::Dot::new(origin(1), 1));
-    let holds = |node: &Lone| node.core.is_known_to_hold(ReplicaId(2), Partition(0), &vector);
-    node.at(1, Event::Committed(vec![entry(1, 1)]));
+    let holds = |node: &StandaloneNode| node.core.is_known_to_hold(ReplicaId(2), Partition(0), &vector);
+    node.handle_at(1, Event::Committed(vec![entry(1, 1)]));
     node.receive(2, 2, Message::BatchAck { entries: 1 });
     assert!(!holds(&node), "it may hold it back until its clock is right");
     let vectors = BTreeMap::from([(Partition(0), vector.clone())]);
     node.receive(3, 2, Message::Vectors { vectors, reply_wanted: false });
     assert!(holds(&node));
-    node.at(4, Event::Disconnected { peer: ReplicaId(2), link: 2 });
+    node.handle_at(4, Event::Disconnected { peer: ReplicaId(2), link: 2 });
     assert!(!holds(&node), "it may have lost its power");
 }
 
 #[test]
-fn equal_hashes_are_silent_and_others_bring_the_vectors() {
-    let mut node = Lone::new(1, &[2]);
+fn replies_to_gossip_only_when_hashes_differ() {
+    let mut node = StandaloneNode::new(1, &[2]);
     node.connect(2);
     let vectors: PartitionVectors =
-        (0..4).map(|number| (Partition(number), node.log.vector(Partition(number)))).collect();
+        (0..4).map(|number| (Partition(number), node.engine.vector(Partition(number)))).collect();
     let hash = crate::vectors::hash(&vectors);
-    let digests_hash = node.core.digests_hash(ReplicaId(2), &node.log);
+    let digests_hash = node.core.digests_hash(ReplicaId(2), &node.engine);
     let hashes = |other, others| {
-        let (vectors, digests) = (hash ^ other, digests_hash ^ others);
-        Message::Hashes(Hashes { vectors, digests, differed: false })
+        let vectors = hash ^ other;
+        let digests = digests_hash ^ others;
+        Message::Hashes(GossipHashes { vectors, digests, differed: false })
     };
     assert_eq!(node.receive(1, 2, hashes(0, 0)), []);
     let sent = |message| [Effect::Send { to: ReplicaId(2), message }];
     assert_eq!(node.receive(1, 2, hashes(1, 1)), sent(Message::Vectors { vectors, reply_wanted: true }));
-    let digests = (0..4).map(|number| (Partition(number), node.log.digest(Partition(number)))).collect();
+    let digests = (0..4).map(|number| (Partition(number), node.engine.digest(Partition(number)))).collect();
     assert_eq!(node.receive(1, 2, hashes(0, 1)), sent(Message::Digests(digests)));
 }
 
 #[test]
-fn a_silent_link_is_closed() {
-    let mut node = Lone::new(1, &[2]);
+fn closes_link_after_heartbeat_timeout() {
+    let mut node = StandaloneNode::new(1, &[2]);
     node.connect(2);
-    let beat = Message::Heartbeat(Beat { sent_us: 1, echo_us: 0, held_us: 0, ..Beat::default() });
+    let beat = Message::Heartbeat(Heartbeat { sent_us: 1, echo_us: 0, held_us: 0, ..Heartbeat::default() });
     node.receive(2_000, 2, beat);
-    node.at(2_500, Event::Tick);
+    node.handle_at(2_500, Event::Tick);
     let close = Effect::Close { peer: ReplicaId(2), reason: CloseReason::Silent };
-    assert!(!node.at(5_000, Event::Tick).contains(&close));
-    assert!(node.at(5_001, Event::Tick).contains(&close));
+    assert!(!node.handle_at(5_000, Event::Tick).contains(&close));
+    assert!(node.handle_at(5_001, Event::Tick).contains(&close));
 }
 
 #[test]
-fn more_confirmations_than_entries_close_the_link() {
-    let mut node = Lone::new(1, &[2]);
+fn closes_link_when_peer_acks_unsent_entries() {
+    let mut node = StandaloneNode::new(1, &[2]);
     node.connect(2);
     let close = Effect::Close { peer: ReplicaId(2), reason: CloseReason::Protocol };
     assert_eq!(node.receive(1, 2, Message::BatchAck { entries: 1 }), [close]);
 }
 
 #[test]
-fn the_round_trip_leaves_out_how_long_the_echo_was_held() {
-    let mut node = Lone::new(1, &[2]);
+fn round_trip_excludes_echo_delay() {
+    let mut node = StandaloneNode::new(1, &[2]);
     node.connect(2);
     node.receive(
         50,
         2,
-        Message::Heartbeat(Beat { sent_us: 9, echo_us: 10_000, held_us: 30_000, ..Beat::default() }),
+        Message::Heartbeat(Heartbeat {
+            sent_us: 9,
+            echo_us: 10_000,
+            held_us: 30_000,
+            ..Heartbeat::default()
+        }),
     );
-    let peers = node.core.peers(Duration::from_millis(50), &node.log);
+    let peers = node.core.peers(Duration::from_millis(50), &node.engine);
     assert_eq!(peers[0].round_trip_us, Some(10_000));
 }
 
 #[test]
-fn everything_arrives_whatever_is_cut() {
+fn converges_despite_random_disconnects() {
     for seed in 0..12 {
-        let mut net = Net::new(seed, &[3, 2, 3], &small());
+        let mut net = TestCluster::new(seed, &[3, 2, 3], &small_buffer_config());
         net.connect_all();
         for _ in 0..1_500 {
-            let pairs = net.pairs();
+            let pairs = net.node_pairs();
             let (a, b) = pairs[net.rng.random_range(0..pairs.len())];
             match net.rng.random_range(0..100) {
                 0..30 => {
-                    let (partition, bytes) = (net.rng.random_range(0..4), net.rng.random_range(0..200));
+                    let partition = net.rng.random_range(0..4);
+                    let bytes = net.rng.random_range(0..200);
                     net.write(a, partition, bytes);
                 }
-                30..32 => net.cut(a, b),
+                30..32 => net.disconnect(a, b),
                 32..36 => net.connect(a, b),
-                36..40 => net.advance(Duration::from_millis(20)),
+                36..40 => net.advance_clock(Duration::from_millis(20)),
                 _ => {
                     net.deliver_one();
                 }
@@ -213,116 +237,122 @@ fn everything_arrives_whatever_is_cut() {
 }
 
 #[test]
-fn a_new_peer_lags_since_it_is_known_what_it_lacks() {
-    let mut net = Net::new(8, &[2], &small());
+fn new_peer_lag_is_measured_from_vector_exchange() {
+    let mut net = TestCluster::new(8, &[2], &small_buffer_config());
     for _ in 0..100 {
         net.write(1, 0, 100);
     }
     net.connect_all();
-    let report = |net: &Net| net.nodes[&1].core.peers(net.now, &net.nodes[&1].log)[0].clone();
+    let report = |net: &TestCluster| net.nodes[&1].core.peers(net.now, &net.nodes[&1].engine)[0].clone();
     while report(&net).lag_entries == 0 {
         assert!(net.deliver_one(), "nothing was to be sent");
     }
-    net.advance(Duration::from_millis(20));
+    net.advance_clock(Duration::from_millis(20));
     let report = report(&net);
     assert!(report.connected && report.lag_entries > 0 && report.lag_ms == 20, "{report:?}");
 }
 
 #[test]
-fn a_dead_peer_holds_no_more_than_its_buffer_and_catches_up_from_the_log() {
-    let mut net = Net::new(7, &[2], &small());
+fn paused_peer_has_bounded_buffer_and_catches_up_from_log() {
+    let mut net = TestCluster::new(7, &[2], &small_buffer_config());
     net.connect_all();
-    net.settle();
-    net.stuck = vec![2];
+    net.deliver_all();
+    net.paused_nodes = vec![2];
     for _ in 0..500 {
         net.write(1, 0, 100);
     }
     assert!(net.buffered_bytes_max() <= 4_000);
-    let report = &net.nodes[&1].core.peers(net.now, &net.nodes[&1].log)[0];
+    let report = &net.nodes[&1].core.peers(net.now, &net.nodes[&1].engine)[0];
     assert!(report.lagging && report.lag_entries == 500, "{report:?}");
-    net.stuck.clear();
-    net.settle();
-    assert!(net.converged(), "without any gossip");
-    let report = &net.nodes[&1].core.peers(net.now, &net.nodes[&1].log)[0];
+    net.paused_nodes.clear();
+    net.deliver_all();
+    assert!(net.is_converged(), "without any gossip");
+    let report = &net.nodes[&1].core.peers(net.now, &net.nodes[&1].engine)[0];
     assert!(!report.lagging && report.lag_entries == 0 && report.buffered_bytes == 0, "{report:?}");
 }
 
 #[test]
-fn one_copy_goes_to_each_other_region() {
-    let mut net = Net::new(3, &[3, 3, 3], &ReplicationConfig::default());
+fn sends_one_copy_per_remote_region() {
+    let mut net = TestCluster::new(3, &[3, 3, 3], &ReplicationConfig::default());
     net.connect_all();
-    net.settle();
+    net.deliver_all();
     for number in 0..900 {
         net.write(1 + number % 9, number % 4, 50);
         if number % 10 == 0 {
-            net.settle();
-            net.advance(Duration::from_millis(30));
+            net.deliver_all();
+            net.advance_clock(Duration::from_millis(30));
         }
     }
     net.converge(Duration::from_secs(10));
-    assert_eq!(net.wan_entries, 900 * 2);
+    assert_eq!(net.cross_region_entries_sent, 900 * 2);
 }
 
 #[test]
-fn a_healed_cut_carries_little_more_than_one_copy() {
-    let mut net = Net::new(3, &[3, 3], &ReplicationConfig::default());
+fn healed_network_partition_sends_few_duplicates() {
+    let mut net = TestCluster::new(3, &[3, 3], &ReplicationConfig::default());
     net.connect_all();
-    net.settle();
-    for (a, b) in net.pairs() {
+    net.deliver_all();
+    for (a, b) in net.node_pairs() {
         if a <= 3 && b > 3 {
-            net.cut(a, b);
+            net.disconnect(a, b);
         }
     }
     for number in 0..600 {
         net.write(1 + number % 6, number % 4, 50);
-        net.settle();
+        net.deliver_all();
     }
-    assert_eq!(net.wan_entries, 0);
+    assert_eq!(net.cross_region_entries_sent, 0);
     net.converge(Duration::from_secs(10));
-    assert!(net.wan_entries <= 600 * 3 / 2, "{} copies of 600 entries", net.wan_entries);
+    assert!(
+        net.cross_region_entries_sent <= 600 * 3 / 2,
+        "{} copies of 600 entries",
+        net.cross_region_entries_sent
+    );
 }
 
 #[test]
-fn a_truncated_log_leads_to_a_transfer() {
-    let mut net = Net::new(5, &[3], &small());
+fn truncated_log_triggers_transfer() {
+    let mut net = TestCluster::new(5, &[3], &small_buffer_config());
     net.connect(1, 2);
     for _ in 0..50 {
         net.write(1, 0, 10);
     }
-    net.settle();
+    net.deliver_all();
     for node in net.nodes.values_mut() {
-        node.log.truncate();
+        node.engine.truncate_log();
     }
     net.write(1, 0, 10);
     net.converge(Duration::from_secs(30));
 }
 
 #[test]
-fn a_peer_is_known_to_be_gone_once_it_had_time_to_link() {
-    let mut lone = Lone::new(1, &[3]);
-    lone.connect(2);
-    let asked = |lone: &Lone, ms| lone.core.round_trips(Duration::from_millis(ms));
-    assert_eq!(asked(&lone, 4_999).into_keys().collect::<Vec<_>>(), [ReplicaId(2), ReplicaId(3)]);
-    assert_eq!(asked(&lone, 5_000).into_keys().collect::<Vec<_>>(), [ReplicaId(2)]);
-    let beat = Beat { sent_us: 1, echo_us: 60_000, held_us: 0, ..Beat::default() };
-    lone.receive(100, 2, Message::Heartbeat(beat));
-    assert_eq!(asked(&lone, 5_000)[&ReplicaId(2)], Duration::from_millis(40), "as it was measured");
+fn disconnected_peer_is_considered_down_after_timeout() {
+    let mut node = StandaloneNode::new(1, &[3]);
+    node.connect(2);
+    let round_trips_at = |node: &StandaloneNode, ms| node.core.round_trips(Duration::from_millis(ms));
+    assert_eq!(round_trips_at(&node, 4_999).into_keys().collect::<Vec<_>>(), [ReplicaId(2), ReplicaId(3)]);
+    assert_eq!(round_trips_at(&node, 5_000).into_keys().collect::<Vec<_>>(), [ReplicaId(2)]);
+    let beat = Heartbeat { sent_us: 1, echo_us: 60_000, held_us: 0, ..Heartbeat::default() };
+    node.receive(100, 2, Message::Heartbeat(beat));
+    assert_eq!(round_trips_at(&node, 5_000)[&ReplicaId(2)], Duration::from_millis(40), "as it was measured");
     for ms in [2_000, 4_000] {
-        lone.receive(ms, 2, Message::LayoutVersion(1));
-        lone.at(ms, Event::Tick);
+        node.receive(ms, 2, Message::LayoutVersion(1));
+        node.handle_at(ms, Event::Tick);
     }
-    lone.at(6_000, Event::Disconnected { peer: ReplicaId(2), link: 2 });
-    assert!(asked(&lone, 10_999).contains_key(&ReplicaId(2)) && asked(&lone, 11_000).is_empty());
+    node.handle_at(6_000, Event::Disconnected { peer: ReplicaId(2), link: 2 });
+    assert!(
+        round_trips_at(&node, 10_999).contains_key(&ReplicaId(2)) && round_trips_at(&node, 11_000).is_empty()
+    );
 }
 
 #[test]
-fn a_returning_neighbor_gets_one_copy() {
-    let mut net = Net::new(4, &[3], &ReplicationConfig::default());
+fn reconnected_neighbor_receives_each_entry_once() {
+    let mut net = TestCluster::new(4, &[3], &ReplicationConfig::default());
     net.connect(1, 2);
     for number in 0..400 {
         net.write(1 + number % 2, number / 2 % 4, 50);
     }
-    net.settle();
+    net.deliver_all();
     net.entries_sent = 0;
     net.converge(Duration::from_secs(1));
     assert_eq!(net.entries_sent, 400);
@@ -330,52 +360,52 @@ fn a_returning_neighbor_gets_one_copy() {
 
 /// Delivers messages until node 2 has write `seq` of node 1. Returns how many of node 1's writes node 2 then
 /// has without a gap.
-fn contiguous_on_arrival(net: &mut Net, seq: u64) -> u64 {
-    while !net.held_since.contains_key(&(2, Partition(0), origin(1), seq)) {
+fn contiguous_writes_on_arrival(net: &mut TestCluster, seq: u64) -> u64 {
+    while !net.entry_stored_at.contains_key(&(2, Partition(0), origin(1), seq)) {
         assert!(net.deliver_one(), "the write never arrived");
     }
-    net.nodes[&2].log.vector(Partition(0)).get(&origin(1))
+    net.nodes[&2].engine.vector(Partition(0)).get(&origin(1))
 }
 
 #[test]
 fn a_revocation_overtakes_a_backlog() {
-    let mut net = Net::new(7, &[1, 1], &small());
+    let mut net = TestCluster::new(7, &[1, 1], &small_buffer_config());
     net.connect_all();
-    net.settle();
+    net.deliver_all();
     (0..500).for_each(|_| net.write(1, 0, 100));
     net.revoke(1, 0);
-    assert!(contiguous_on_arrival(&mut net, 501) <= 12, "only the window was ahead of it");
-    net.settle();
-    assert!(net.converged());
-    assert!(net.nodes[&1].core.peers[&ReplicaId(2)].covers(Partition(0), origin(1), 501));
+    assert!(contiguous_writes_on_arrival(&mut net, 501) <= 12, "only the window was ahead of it");
+    net.deliver_all();
+    assert!(net.is_converged());
+    assert!(net.nodes[&1].core.peers[&ReplicaId(2)].is_delivered(Partition(0), origin(1), 501));
 }
 
 #[test]
 fn a_healed_region_gets_the_missed_revocations_first() {
-    let mut net = Net::new(7, &[1, 1], &small());
+    let mut net = TestCluster::new(7, &[1, 1], &small_buffer_config());
     (0..500).for_each(|_| net.write(1, 0, 100));
     net.revoke(1, 0);
     net.connect_all();
-    assert_eq!(contiguous_on_arrival(&mut net, 501), 0);
+    assert_eq!(contiguous_writes_on_arrival(&mut net, 501), 0);
 }
 
 #[test]
 fn only_a_neighbor_that_keeps_up_throttles_writers() {
     let config = ReplicationConfig { backlog_bytes_max: 1_000, ..ReplicationConfig::default() };
     for (regions, is_throttled) in [(&[2][..], true), (&[1, 1], false)] {
-        let mut net = Net::new(7, regions, &config);
+        let mut net = TestCluster::new(7, regions, &config);
         net.connect_all();
-        net.settle();
+        net.deliver_all();
         net.write(1, 0, 100);
         assert_eq!(net.nodes[&1].throttled_until, Duration::ZERO);
         (0..10).for_each(|_| net.write(1, 0, 100));
-        assert_eq!(net.nodes[&1].throttled_until, if is_throttled { LEASE } else { Duration::ZERO });
-        net.settle();
+        assert_eq!(net.nodes[&1].throttled_until, if is_throttled { LEASE_DURATION } else { Duration::ZERO });
+        net.deliver_all();
         assert_eq!(net.nodes[&1].throttled_until, Duration::ZERO, "the backlog was acknowledged");
 
-        net.stuck = vec![2];
+        net.paused_nodes = vec![2];
         (0..10).for_each(|_| net.write(1, 0, 100));
-        net.advance(LEASE);
+        net.advance_clock(LEASE_DURATION);
         net.write(1, 0, 100);
         assert_eq!(net.nodes[&1].throttled_until, Duration::ZERO, "a frozen neighbor is left behind");
     }

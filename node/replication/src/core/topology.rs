@@ -11,13 +11,13 @@ use xxhash_rust::xxh3::xxh3_64;
 /// The cluster's membership and layout, from the perspective of one node.
 #[derive(Clone, Debug)]
 pub struct Topology {
-    me: Origin,
+    local_origin: Origin,
     region: String,
     /// The region of each node that has not been removed, including this node.
-    nodes: BTreeMap<ReplicaId, String>,
-    removed: BTreeSet<ReplicaId>,
+    node_regions: BTreeMap<ReplicaId, String>,
+    removed_nodes: BTreeSet<ReplicaId>,
     layout: Arc<Layout>,
-    placement: u64,
+    placement_hash: u64,
 }
 
 /// Hashes the replicas of every partition in `region`. The order of the replicas matters, because the first
@@ -35,24 +35,31 @@ fn hash_placement(layout: &Layout, region: &str) -> u64 {
 impl Topology {
     /// Builds the topology of `membership` as seen by the node `me`.
     #[must_use]
-    pub fn new(me: Origin, membership: &Membership) -> Self {
-        let nodes: BTreeMap<ReplicaId, String> = membership
+    pub fn new(local_origin: Origin, membership: &Membership) -> Self {
+        let node_regions: BTreeMap<ReplicaId, String> = membership
             .nodes
             .values()
             .filter(|node| node.state != NodeState::Removed)
             .map(|node| (node.replica, node.region.clone()))
             .collect();
-        let region = nodes.get(&me.replica).cloned().unwrap_or_default();
-        let placement = hash_placement(&membership.layout, &region);
-        let removed =
-            membership.nodes.keys().copied().filter(|replica| !nodes.contains_key(replica)).collect();
-        Self { me, region, nodes, removed, layout: membership.layout.clone(), placement }
+        let region = node_regions.get(&local_origin.replica).cloned().unwrap_or_default();
+        let placement_hash = hash_placement(&membership.layout, &region);
+        let removed_nodes =
+            membership.nodes.keys().copied().filter(|replica| !node_regions.contains_key(replica)).collect();
+        Self {
+            local_origin,
+            region,
+            node_regions,
+            removed_nodes,
+            layout: membership.layout.clone(),
+            placement_hash,
+        }
     }
 
     /// Returns this node's origin: its replica ID and current incarnation.
     #[must_use]
     pub fn me(&self) -> Origin {
-        self.me
+        self.local_origin
     }
 
     /// Returns the name of this node's region.
@@ -64,7 +71,7 @@ impl Topology {
     /// Returns the region of `replica`, or `None` if that node is unknown or removed.
     #[must_use]
     pub fn region_of(&self, replica: ReplicaId) -> Option<&str> {
-        self.nodes.get(&replica).map(String::as_str)
+        self.node_regions.get(&replica).map(String::as_str)
     }
 
     /// Returns the number of partitions in the cluster.
@@ -81,14 +88,14 @@ impl Topology {
     }
 
     /// Returns the version of the current layout, whose replicas serve reads.
-    pub(super) fn serving_version(&self) -> u64 {
+    pub(super) fn serving_layout_version(&self) -> u64 {
         self.layout.version
     }
 
     /// Returns a hash of the replicas that serve each partition in this region. Changes in other regions do
     /// not affect the hash.
-    pub(super) fn placement(&self) -> u64 {
-        self.placement
+    pub(super) fn placement_hash(&self) -> u64 {
+        self.placement_hash
     }
 
     pub(crate) fn layout(&self) -> Arc<Layout> {
@@ -110,34 +117,34 @@ impl Topology {
     }
 
     /// Returns the replicas that serve reads for a partition, in all regions.
-    pub(super) fn serving(&self, partition: Partition) -> impl Iterator<Item = ReplicaId> {
+    pub(super) fn serving_replicas(&self, partition: Partition) -> impl Iterator<Item = ReplicaId> {
         let regions = self.layout.read_replicas(partition).into_iter().flat_map(BTreeMap::values);
         regions.flatten().copied()
     }
 
     /// Returns whether a layout change is in progress.
-    pub(super) fn is_changing(&self) -> bool {
+    pub(super) fn is_rebalancing(&self) -> bool {
         self.layout.next.is_some() && !sojourn_model::injected_bug!(NextLayoutIsForgotten)
     }
 
     /// Returns the partitions that this node must sync for the next layout, each with the groups of replicas
     /// that it can sync from.
-    pub(super) fn to_sync(&self) -> BTreeMap<Partition, Vec<Vec<ReplicaId>>> {
-        self.layout.to_sync(self.me.replica, &self.region)
+    pub(super) fn partitions_to_sync(&self) -> BTreeMap<Partition, Vec<Vec<ReplicaId>>> {
+        self.layout.partitions_to_sync(self.local_origin.replica, &self.region)
     }
 
     /// Returns the partitions that are not assigned to this node.
-    pub(super) fn not_held(&self) -> impl Iterator<Item = Partition> {
-        self.partitions().filter(|partition| self.is_left(*partition))
+    pub(super) fn unassigned_partitions(&self) -> impl Iterator<Item = Partition> {
+        self.partitions().filter(|partition| self.is_unassigned(*partition))
     }
 
     /// Returns whether neither the current layout nor the next one assigns the partition to this node.
-    pub(super) fn is_left(&self, partition: Partition) -> bool {
-        let me = self.me.replica;
+    pub(super) fn is_unassigned(&self, partition: Partition) -> bool {
+        let me = self.local_origin.replica;
         if sojourn_model::injected_bug!(NextLayoutIsForgotten) {
             !self.serves(me, partition)
         } else {
-            !self.holds(me, partition)
+            !self.is_replica_of(me, partition)
         }
     }
 
@@ -148,40 +155,43 @@ impl Topology {
     /// Returns whether `replica` receives the partition's writes, under either the current or the next
     /// layout.
     #[must_use]
-    pub fn holds(&self, replica: ReplicaId, partition: Partition) -> bool {
+    pub fn is_replica_of(&self, replica: ReplicaId, partition: Partition) -> bool {
         self.replicas(partition)
             .is_some_and(|regions| regions.values().any(|replicas| replicas.contains(&replica)))
     }
 
     /// Returns whether `replica` is another member of this node's region.
     pub(crate) fn is_neighbor(&self, replica: ReplicaId) -> bool {
-        replica != self.me.replica && self.region_of(replica) == Some(&self.region)
+        replica != self.local_origin.replica && self.region_of(replica) == Some(&self.region)
     }
 
     /// Returns whether `replica` is known to have been removed. An unknown node does not count, because it
     /// may have joined recently.
     pub(super) fn is_removed(&self, replica: ReplicaId) -> bool {
-        self.removed.contains(&replica)
+        self.removed_nodes.contains(&replica)
     }
 
     pub(super) fn is_peer(&self, replica: ReplicaId) -> bool {
-        replica != self.me.replica && self.nodes.contains_key(&replica)
+        replica != self.local_origin.replica && self.node_regions.contains_key(&replica)
     }
 
     pub(crate) fn peers(&self) -> Vec<ReplicaId> {
-        self.nodes.keys().copied().filter(|replica| *replica != self.me.replica).collect()
+        self.node_regions.keys().copied().filter(|replica| *replica != self.local_origin.replica).collect()
     }
 
     /// Returns the other replicas of a partition in this node's region.
-    pub(super) fn neighbours(&self, partition: Partition) -> impl Iterator<Item = ReplicaId> {
+    pub(super) fn neighbor_replicas(&self, partition: Partition) -> impl Iterator<Item = ReplicaId> {
         let replicas = self.replicas(partition).and_then(|regions| regions.get(&self.region));
-        replicas.into_iter().flatten().copied().filter(|replica| *replica != self.me.replica)
+        replicas.into_iter().flatten().copied().filter(|replica| *replica != self.local_origin.replica)
     }
 
     /// Returns the partitions that both this node and `peer` replicate, in ascending order.
-    pub(super) fn shared(&self, peer: ReplicaId) -> Vec<Partition> {
+    pub(super) fn shared_partitions(&self, peer: ReplicaId) -> Vec<Partition> {
         self.partitions()
-            .filter(|partition| self.holds(self.me.replica, *partition) && self.holds(peer, *partition))
+            .filter(|partition| {
+                self.is_replica_of(self.local_origin.replica, *partition)
+                    && self.is_replica_of(peer, *partition)
+            })
             .collect()
     }
 }
@@ -191,7 +201,7 @@ impl Topology {
 ///
 /// All nodes make the same choice, and different origins and partitions are spread across the candidates. If
 /// a candidate leaves, only its own assignments move.
-pub(super) fn rendezvous(
+pub(super) fn pick_by_rendezvous_hash(
     partition: Partition,
     origin: ReplicaId,
     candidates: impl Iterator<Item = ReplicaId>,
@@ -207,15 +217,27 @@ pub(super) fn rendezvous(
 
 #[cfg(test)]
 impl Topology {
-    pub(super) fn for_test(me: Origin, nodes: BTreeMap<ReplicaId, String>, layout: Arc<Layout>) -> Self {
-        let region = nodes[&me.replica].clone();
+    pub(super) fn for_test(
+        local_origin: Origin,
+        node_regions: BTreeMap<ReplicaId, String>,
+        layout: Arc<Layout>,
+    ) -> Self {
+        let region = node_regions[&local_origin.replica].clone();
         Self {
-            placement: hash_placement(&layout, &region),
-            me,
+            placement_hash: hash_placement(&layout, &region),
+            local_origin,
             region,
-            nodes,
-            removed: BTreeSet::new(),
+            node_regions,
+            removed_nodes: BTreeSet::new(),
             layout,
         }
+    }
+}
+
+impl Topology {
+    #[deprecated(note = "renamed to `is_replica_of`")]
+    #[doc(hidden)]
+    pub fn holds(&self, replica: ReplicaId, partition: Partition) -> bool {
+        self.is_replica_of(replica, partition)
     }
 }

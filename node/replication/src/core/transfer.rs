@@ -4,23 +4,23 @@
 
 use sojourn_model::session::{Dot, Partition, ReplicaId};
 
-use super::{Context, Core, Effect};
+use super::{Core, Effect, EventContext};
 
 impl Core {
     /// Queues transfers from a peer whose log cannot supply this node's missing entries in `partitions`.
-    pub(super) fn log_truncated(
+    pub(super) fn queue_transfers(
         &mut self,
         from: ReplicaId,
         partitions: Vec<Partition>,
-        context: &mut Context<'_>,
+        context: &mut EventContext<'_>,
     ) {
         let me = self.topology.me().replica;
         for partition in partitions {
-            if self.topology.holds(me, partition) && !self.transfers.contains_key(&partition) {
-                self.transfers_waiting.entry(partition).or_insert(from);
+            if self.topology.is_replica_of(me, partition) && !self.active_transfers.contains_key(&partition) {
+                self.queued_transfers.entry(partition).or_insert(from);
             }
         }
-        self.start_transfers(context);
+        self.start_queued_transfers(context);
     }
 
     /// Handles the end of a transfer, and starts the next queued one.
@@ -28,35 +28,35 @@ impl Core {
     /// The transferred writes will not arrive as log entries, so they are confirmed to their origins here. A
     /// later exchange of version vectors delivers the writes made during the transfer, or triggers a retry if
     /// the transfer failed.
-    pub(super) fn transfer_ended(
+    pub(super) fn on_transfer_ended(
         &mut self,
         partition: Partition,
-        brought: Option<Vec<(Partition, Dot)>>,
-        context: &mut Context<'_>,
+        transferred_writes: Option<Vec<(Partition, Dot)>>,
+        context: &mut EventContext<'_>,
     ) {
-        let complete = brought.is_some();
-        self.repaired(partition, context.held);
+        let complete = transferred_writes.is_some();
+        self.record_repair_result(partition, context.local_state);
         if !sojourn_model::injected_bug!(TransferIsNotConfirmed) {
-            self.confirm_to_origins(brought.unwrap_or_default(), context);
+            self.confirm_to_origins(transferred_writes.unwrap_or_default(), context);
         }
-        if let Some(from) = self.transfers.remove(&partition) {
-            self.sync_transferred(partition, from, complete);
+        if let Some(from) = self.active_transfers.remove(&partition) {
+            self.record_sync_transfer_end(partition, from, complete);
             if complete {
-                self.compare_vectors(from, true, context);
+                self.start_vector_exchange(from, true, context);
             }
         }
-        self.start_transfers(context);
+        self.start_queued_transfers(context);
     }
 
-    pub(super) fn start_transfers(&mut self, context: &mut Context<'_>) {
-        while self.transfers.len() < self.config.transfers_max {
-            let Some((partition, from)) = self.transfers_waiting.pop_first() else { return };
+    pub(super) fn start_queued_transfers(&mut self, context: &mut EventContext<'_>) {
+        while self.active_transfers.len() < self.config.transfers_max {
+            let Some((partition, from)) = self.queued_transfers.pop_first() else { return };
             if self.is_connected(from) {
-                self.transfers.insert(partition, from);
-                self.sync_transfer_started(partition, from);
+                self.active_transfers.insert(partition, from);
+                self.record_sync_transfer_start(partition, from);
                 context.effects.push(Effect::StartTransfer { from, partition });
             } else {
-                self.repair_given_up(partition);
+                self.cancel_repair(partition);
             }
         }
     }

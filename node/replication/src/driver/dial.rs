@@ -15,12 +15,12 @@ use sojourn_proto::replication::v1::replication_service_client::ReplicationServi
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
-use super::link::LinkEnd;
+use super::link::LinkCloseReason;
 use super::{Shared, hello};
-use crate::core::{Event, GONE_AFTER, Topology};
+use crate::core::{Event, NEIGHBOR_TIMEOUT, Topology};
 
 /// How long a link to another region must stay open for the reconnect backoff to be reset.
-const STABLE: Duration = Duration::from_secs(10);
+const STABLE_LINK_DURATION: Duration = Duration::from_secs(10);
 
 /// Identifies the peer incarnation that a link connects to, and the node that dialed the link.
 #[derive(Clone, Copy, Debug)]
@@ -45,21 +45,22 @@ impl LinkOrigin {
 
 impl Shared {
     /// Watches the membership. Passes each change to the core, and spawns one dial task for each new peer.
-    pub(super) async fn follow_membership(self: Arc<Self>) {
+    pub(super) async fn watch_membership(self: Arc<Self>) {
         let mut membership = self.membership.clone();
-        let mut dialled = BTreeSet::new();
+        let mut dialed_peers = BTreeSet::new();
         loop {
             let current = membership.borrow_and_update().clone();
-            self.handle(Event::Topology(Topology::new(self.me, &current)));
+            self.handle_event(Event::Topology(Topology::new(self.local_origin, &current)));
             for node in current.nodes.values() {
-                let dial = node.replica != self.me.replica && node.state != NodeState::Removed;
-                if dial && dialled.insert(node.replica) {
+                let should_dial =
+                    node.replica != self.local_origin.replica && node.state != NodeState::Removed;
+                if should_dial && dialed_peers.insert(node.replica) {
                     let shared = self.clone();
-                    self.spawn("replication.dial", shared.keep_linked(node.replica));
+                    self.spawn("replication.dial", shared.maintain_link(node.replica));
                 }
             }
             tokio::select! {
-                () = self.stopping.cancelled() => return,
+                () = self.shutdown_token.cancelled() => return,
                 changed = membership.changed() => if changed.is_err() { return },
             }
         }
@@ -67,30 +68,33 @@ impl Shared {
 
     /// Keeps a link to `peer` open by redialing with exponential backoff, until the peer is removed or this
     /// node stops.
-    async fn keep_linked(self: Arc<Self>, peer: ReplicaId) {
-        let (min_ms, max_ms) = (self.config.reconnect_ms_min, self.config.reconnect_ms_max);
+    async fn maintain_link(self: Arc<Self>, peer: ReplicaId) {
+        let min_ms = self.config.reconnect_ms_min;
+        let max_ms = self.config.reconnect_ms_max;
         let mut rng = self.env.rng.fork("replication.dial");
         let mut wait_ms = min_ms;
         while let Some(node) = self.member(peer) {
-            let began = self.env.clock.monotonic();
+            let started_at = self.env.clock.monotonic();
             let end = tokio::select! {
-                () = self.stopping.cancelled() => return,
-                end = self.link_with(&node) => end,
+                () = self.shutdown_token.cancelled() => return,
+                end = self.dial_or_await_link(&node) => end,
             };
             // Neighbors that have no link for `GONE_AFTER` continue without each other. Reset the backoff
             // sooner for them, so that a single broken connection does not inherit the backoff of an earlier
             // outage.
-            let is_neighbor = self.member(self.me.replica).is_some_and(|own| own.region == node.region);
-            let stable = if is_neighbor { GONE_AFTER } else { STABLE };
-            if self.env.clock.monotonic().saturating_sub(began) >= stable {
+            let is_neighbor = self
+                .member(self.local_origin.replica)
+                .is_some_and(|local_node| local_node.region == node.region);
+            let stable_after = if is_neighbor { NEIGHBOR_TIMEOUT } else { STABLE_LINK_DURATION };
+            if self.env.clock.monotonic().saturating_sub(started_at) >= stable_after {
                 wait_ms = min_ms;
             }
             sojourn_base::debug!(peer = %peer, reason = %end, wait_ms, "no replication link to peer; will retry");
             // Wait for 50% to 100% of the backoff, so that nodes do not all reconnect at the same time.
-            let jittered = rng.random_range(wait_ms / 2..=wait_ms);
+            let jittered_ms = rng.random_range(wait_ms / 2..=wait_ms);
             tokio::select! {
-                () = self.stopping.cancelled() => return,
-                () = tokio::time::sleep(Duration::from_millis(jittered)) => {}
+                () = self.shutdown_token.cancelled() => return,
+                () = tokio::time::sleep(Duration::from_millis(jittered_ms)) => {}
             }
             wait_ms = (wait_ms * 2).min(max_ms);
         }
@@ -104,26 +108,26 @@ impl Shared {
 
     /// Returns a client for the replication service of `node`. The client connects on first use.
     pub(crate) fn client(&self, node: &Node) -> ReplicationServiceClient<Channel> {
-        let channel = self.channels.channel(&node.address, expectation(node));
+        let channel = self.channels.channel(&node.address, expected_identity(node));
         ReplicationServiceClient::new(channel).max_decoding_message_size(self.message_bytes_max())
     }
 
     /// Dials `node` and runs the link until it ends. If the peer has already dialed a link, waits for that
     /// link to end instead.
-    async fn link_with(self: &Arc<Self>, node: &Node) -> LinkEnd {
+    async fn dial_or_await_link(self: &Arc<Self>, node: &Node) -> LinkCloseReason {
         let accepted = self.state.lock().links.get(&node.replica).map(|link| link.closed.clone());
         match accepted {
             Some(closed) => closed.cancelled().await,
             None => return self.dial(node).await,
         }
-        LinkEnd::Closed
+        LinkCloseReason::ClosedLocally
     }
 
     /// Connects to `node`, exchanges `Hello` frames, and runs the link until it ends.
-    async fn dial(self: &Arc<Self>, node: &Node) -> LinkEnd {
-        let (mut new, frames) = self.new_link(node.replica, self.me.replica);
+    async fn dial(self: &Arc<Self>, node: &Node) -> LinkCloseReason {
+        let (mut pending_link, frames) = self.new_link(node.replica, self.local_origin.replica);
         let mut client = self.client(node);
-        let opened = self.in_time(async {
+        let opened = self.with_connect_timeout(async {
             let mut inbound = client.link(frames).await?.into_inner();
             let first = inbound.message().await?;
             Ok((inbound, first))
@@ -134,7 +138,7 @@ impl Shared {
                 // After a timeout, the cached connection may be dead without appearing closed. Use a new one
                 // next time.
                 if status.code() == Code::DeadlineExceeded {
-                    self.forget_connection(node);
+                    self.reset_connection(node);
                 }
                 return status.into();
             }
@@ -142,16 +146,16 @@ impl Shared {
         // The channel has already checked that the server's certificate has this name and region.
         let identity = PeerIdentity::Node { name: node.name.clone(), region: node.region.clone() };
         let membership = self.membership.borrow().clone();
-        new.features = hello::Features::of(first.as_ref());
-        match hello::check_hello(&membership, self.me.replica, first, &identity) {
-            Ok(peer) if peer.replica == node.replica => self.run_link(peer, new, inbound).await,
-            Ok(_) => Status::from(hello::Refusal::Certificate(node.replica)).into(),
+        pending_link.features = hello::PeerFeatures::from_first_frame(first.as_ref());
+        match hello::check_hello(&membership, self.local_origin.replica, first, &identity) {
+            Ok(peer) if peer.replica == node.replica => self.run_link(peer, pending_link, inbound).await,
+            Ok(_) => Status::from(hello::PeerRejection::Certificate(node.replica)).into(),
             Err(refusal) => Status::from(refusal).into(),
         }
     }
 
     /// Runs `work` with the `connect_timeout_ms` limit. Returns `DEADLINE_EXCEEDED` if the time runs out.
-    pub(super) async fn in_time<T>(
+    pub(super) async fn with_connect_timeout<T>(
         &self,
         work: impl Future<Output = Result<T, Status>>,
     ) -> Result<T, Status> {
@@ -162,6 +166,6 @@ impl Shared {
     }
 }
 
-pub(super) fn expectation(node: &Node) -> PeerExpectation {
+pub(super) fn expected_identity(node: &Node) -> PeerExpectation {
     PeerExpectation::Node { name: node.name.clone(), region: node.region.clone() }
 }

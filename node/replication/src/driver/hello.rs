@@ -11,7 +11,7 @@ pub const PROTOCOL_VERSION: u32 = 1;
 
 /// The reason why a peer may not replicate with this node.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Refusal {
+pub enum PeerRejection {
     /// The first message does not identify the caller, or contains an invalid replica ID.
     #[error("the first message must identify the caller")]
     Nameless,
@@ -64,17 +64,20 @@ pub enum Refusal {
     Itself(ReplicaId),
 }
 
-impl From<Refusal> for Status {
-    fn from(refusal: Refusal) -> Self {
+impl From<PeerRejection> for Status {
+    fn from(refusal: PeerRejection) -> Self {
         let message = refusal.to_string();
         match refusal {
-            Refusal::Nameless => Self::invalid_argument(message),
+            PeerRejection::Nameless => Self::invalid_argument(message),
             // The caller may have just joined, so return a status that it can retry.
-            Refusal::Unknown { .. } => Self::unavailable(message),
-            Refusal::ForeignCluster { .. } | Refusal::Certificate(_) => Self::permission_denied(message),
-            Refusal::Protocol(_) | Refusal::Removed(_) | Refusal::Itself(_) | Refusal::ClusterKey { .. } => {
-                Self::failed_precondition(message)
+            PeerRejection::Unknown { .. } => Self::unavailable(message),
+            PeerRejection::ForeignCluster { .. } | PeerRejection::Certificate(_) => {
+                Self::permission_denied(message)
             }
+            PeerRejection::Protocol(_)
+            | PeerRejection::Removed(_)
+            | PeerRejection::Itself(_)
+            | PeerRejection::ClusterKey { .. } => Self::failed_precondition(message),
         }
     }
 }
@@ -115,41 +118,42 @@ pub fn check_caller(
     me: ReplicaId,
     caller: Option<&pb::Caller>,
     identity: &PeerIdentity,
-) -> Result<Origin, Refusal> {
-    let caller = caller.ok_or(Refusal::Nameless)?;
+) -> Result<Origin, PeerRejection> {
+    let caller = caller.ok_or(PeerRejection::Nameless)?;
     if caller.cluster_id != membership.cluster_id {
-        let (ours, theirs) = (membership.cluster_id.clone(), caller.cluster_id.clone());
-        return Err(Refusal::ForeignCluster { ours, theirs });
+        let ours = membership.cluster_id.clone();
+        let theirs = caller.cluster_id.clone();
+        return Err(PeerRejection::ForeignCluster { ours, theirs });
     }
-    let replica = u16::try_from(caller.replica_id).map(ReplicaId).map_err(|_| Refusal::Nameless)?;
+    let replica = u16::try_from(caller.replica_id).map(ReplicaId).map_err(|_| PeerRejection::Nameless)?;
     if replica == me {
-        return Err(Refusal::Itself(replica));
+        return Err(PeerRejection::Itself(replica));
     }
     let node = membership.nodes.get(&replica);
-    let node = node.ok_or(Refusal::Unknown { replica, epoch: membership.epoch })?;
+    let node = node.ok_or(PeerRejection::Unknown { replica, epoch: membership.epoch })?;
     if node.state == NodeState::Removed && !sojourn_model::injected_bug!(RemovedNodeIsHeard) {
-        return Err(Refusal::Removed(replica));
+        return Err(PeerRejection::Removed(replica));
     }
     match identity {
         PeerIdentity::Node { name, region } if *name == node.name && *region == node.region => {}
-        _ => return Err(Refusal::Certificate(replica)),
+        _ => return Err(PeerRejection::Certificate(replica)),
     }
     Ok(Origin { replica, incarnation: caller.incarnation })
 }
 
 /// The optional features that a peer's release supports, as reported in its `Hello` frame.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Features {
-    pub(super) opens_sealed_ids: bool,
+pub(super) struct PeerFeatures {
+    pub(super) supports_encrypted_ids: bool,
     pub(super) supports_generations: bool,
     pub(super) supports_recovery: bool,
 }
 
-impl Features {
-    pub(super) fn of(first: Option<&pb::Frame>) -> Self {
+impl PeerFeatures {
+    pub(super) fn from_first_frame(first: Option<&pb::Frame>) -> Self {
         match first.and_then(|frame| frame.kind.as_ref()) {
             Some(pb::frame::Kind::Hello(hello)) => Self {
-                opens_sealed_ids: hello.opens_sealed_ids,
+                supports_encrypted_ids: hello.opens_sealed_ids,
                 supports_generations: hello.supports_generations,
                 supports_recovery: hello.supports_recovery,
             },
@@ -168,9 +172,9 @@ pub fn check_hello(
     me: ReplicaId,
     first: Option<pb::Frame>,
     identity: &PeerIdentity,
-) -> Result<Origin, Refusal> {
+) -> Result<Origin, PeerRejection> {
     let Some(pb::frame::Kind::Hello(hello)) = first.and_then(|frame| frame.kind) else {
-        return Err(Refusal::Nameless);
+        return Err(PeerRejection::Nameless);
     };
     let origin = check_caller(membership, me, hello.caller.as_ref(), identity)?;
     // Nodes of older releases send no fingerprint, and are accepted without this check.
@@ -178,14 +182,18 @@ pub fn check_hello(
     if let (Some(ours), Some(theirs)) = (membership.keys.get(&me).copied(), theirs)
         && ours != theirs
     {
-        return Err(Refusal::ClusterKey { ours, theirs });
+        return Err(PeerRejection::ClusterKey { ours, theirs });
     }
     if hello.protocol_version == PROTOCOL_VERSION {
         Ok(origin)
     } else {
-        Err(Refusal::Protocol(hello.protocol_version))
+        Err(PeerRejection::Protocol(hello.protocol_version))
     }
 }
+
+#[deprecated(note = "renamed to `PeerRejection`")]
+#[doc(hidden)]
+pub type Refusal = PeerRejection;
 
 #[cfg(test)]
 mod tests {
@@ -195,7 +203,7 @@ mod tests {
 
     use super::*;
 
-    fn membership() -> Membership {
+    fn test_membership() -> Membership {
         let node = |id, state| Node {
             replica: ReplicaId(id),
             name: format!("n{id}"),
@@ -215,53 +223,59 @@ mod tests {
             voters: Vec::new(),
             leader: None,
             term: 1,
-            keys: BTreeMap::from([(ReplicaId(1), key(1))]),
+            keys: BTreeMap::from([(ReplicaId(1), fingerprint(1))]),
         }
     }
 
-    fn key(byte: u8) -> KeyFingerprint {
+    fn fingerprint(byte: u8) -> KeyFingerprint {
         KeyFingerprint::from_bytes(&[byte; 8]).unwrap()
     }
 
-    fn refusal(cluster: &str, replica_id: u32, name: &str) -> Result<Origin, Refusal> {
+    fn check_test_caller(cluster: &str, replica_id: u32, name: &str) -> Result<Origin, PeerRejection> {
         let caller = pb::Caller { cluster_id: cluster.into(), replica_id, incarnation: 5, epoch: 1 };
         let identity = PeerIdentity::Node { name: name.into(), region: "eu".into() };
-        check_caller(&membership(), ReplicaId(1), Some(&caller), &identity)
+        check_caller(&test_membership(), ReplicaId(1), Some(&caller), &identity)
     }
 
     #[test]
-    fn only_members_with_their_own_certificate_are_let_in() {
-        assert_eq!(refusal("c", 2, "n2"), Ok(Origin { replica: ReplicaId(2), incarnation: 5 }));
-        assert!(matches!(refusal("d", 2, "n2"), Err(Refusal::ForeignCluster { .. })));
-        assert_eq!(refusal("c", 2, "n3"), Err(Refusal::Certificate(ReplicaId(2))));
-        assert_eq!(refusal("c", 3, "n3"), Err(Refusal::Removed(ReplicaId(3))));
-        assert_eq!(refusal("c", 4, "n4"), Err(Refusal::Unknown { replica: ReplicaId(4), epoch: 7 }));
-        assert_eq!(refusal("c", 1, "n1"), Err(Refusal::Itself(ReplicaId(1))));
-        assert_eq!(refusal("c", 70_000, "n1"), Err(Refusal::Nameless));
+    fn accepts_only_members_with_matching_certificate() {
+        assert_eq!(check_test_caller("c", 2, "n2"), Ok(Origin { replica: ReplicaId(2), incarnation: 5 }));
+        assert!(matches!(check_test_caller("d", 2, "n2"), Err(PeerRejection::ForeignCluster { .. })));
+        assert_eq!(check_test_caller("c", 2, "n3"), Err(PeerRejection::Certificate(ReplicaId(2))));
+        assert_eq!(check_test_caller("c", 3, "n3"), Err(PeerRejection::Removed(ReplicaId(3))));
+        assert_eq!(
+            check_test_caller("c", 4, "n4"),
+            Err(PeerRejection::Unknown { replica: ReplicaId(4), epoch: 7 })
+        );
+        assert_eq!(check_test_caller("c", 1, "n1"), Err(PeerRejection::Itself(ReplicaId(1))));
+        assert_eq!(check_test_caller("c", 70_000, "n1"), Err(PeerRejection::Nameless));
     }
 
-    fn greeted(protocol_version: u32, key_fingerprint: Vec<u8>) -> Result<Origin, Refusal> {
+    fn check_test_hello(protocol_version: u32, key_fingerprint: Vec<u8>) -> Result<Origin, PeerRejection> {
         let caller = pb::Caller { cluster_id: "c".into(), replica_id: 2, incarnation: 5, epoch: 1 };
         let key_fingerprint = key_fingerprint.into();
         let hello =
             pb::Hello { caller: Some(caller), protocol_version, key_fingerprint, ..Default::default() };
         let first = pb::Frame { kind: Some(pb::frame::Kind::Hello(hello)), traces: Vec::new() };
         let identity = PeerIdentity::Node { name: "n2".into(), region: "eu".into() };
-        check_hello(&membership(), ReplicaId(1), Some(first), &identity)
+        check_hello(&test_membership(), ReplicaId(1), Some(first), &identity)
     }
 
     #[test]
-    fn another_cluster_key_is_refused_and_none_is_not_asked_for() {
-        assert!(greeted(PROTOCOL_VERSION, key(1).to_bytes()).is_ok());
-        assert!(greeted(PROTOCOL_VERSION, Vec::new()).is_ok());
-        let refused = greeted(PROTOCOL_VERSION, key(2).to_bytes());
-        assert_eq!(refused, Err(Refusal::ClusterKey { ours: key(1), theirs: key(2) }));
+    fn rejects_different_cluster_key_but_accepts_missing_fingerprint() {
+        assert!(check_test_hello(PROTOCOL_VERSION, fingerprint(1).to_bytes()).is_ok());
+        assert!(check_test_hello(PROTOCOL_VERSION, Vec::new()).is_ok());
+        let result = check_test_hello(PROTOCOL_VERSION, fingerprint(2).to_bytes());
+        assert_eq!(result, Err(PeerRejection::ClusterKey { ours: fingerprint(1), theirs: fingerprint(2) }));
     }
 
     #[test]
-    fn another_protocol_version_is_refused() {
-        assert_eq!(greeted(9, Vec::new()), Err(Refusal::Protocol(9)));
+    fn rejects_different_protocol_version() {
+        assert_eq!(check_test_hello(9, Vec::new()), Err(PeerRejection::Protocol(9)));
         let identity = PeerIdentity::Node { name: "n2".into(), region: "eu".into() };
-        assert_eq!(check_hello(&membership(), ReplicaId(1), None, &identity), Err(Refusal::Nameless));
+        assert_eq!(
+            check_hello(&test_membership(), ReplicaId(1), None, &identity),
+            Err(PeerRejection::Nameless)
+        );
     }
 }

@@ -6,9 +6,9 @@ mod hello;
 mod link;
 mod outgoing;
 mod probe;
-mod sent;
+mod sent_bytes;
 mod service;
-mod sync;
+mod sync_report;
 mod wire;
 mod workers;
 
@@ -28,23 +28,28 @@ use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
 pub use dial::LinkOrigin;
-pub use hello::{PROTOCOL_VERSION, Refusal, caller, check_caller, check_hello, hello};
-pub use sent::SentBytes;
+pub use hello::{PROTOCOL_VERSION, PeerRejection, caller, check_caller, check_hello, hello};
+pub use sent_bytes::SentBytes;
 pub use service::ReplicationServer;
-pub use sync::complete_all;
+pub use sync_report::complete_partition_records;
 
-use self::outgoing::Outgoing;
+// Former names of the items above.
+#[allow(deprecated, reason = "released paths keep working")]
+#[doc(hidden)]
+pub use {self::hello::Refusal, self::sync_report::complete_all};
+
+use self::outgoing::OutgoingItem;
 use super::acks::Acks;
 use super::config::ReplicationConfig;
-use super::core::{Company, Core, Handover, PeerState, Topology};
+use super::core::{Core, Handover, PeerState, RegionConnectivity, Topology};
 use super::forward::ForwardMethod;
 use super::key_requests::{KeyHandler, KeysMethod};
-use super::lane::Lanes;
-use super::region::Region;
+use super::region::RegionState;
 use super::replica::{Replica, SyncReports};
+use super::request_stream::RequestStreams;
 
 /// How often a node that is shutting down checks whether its peers have received its writes.
-const HANDED_OVER_POLL: Duration = Duration::from_millis(5);
+const FLUSH_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The handle to a node's replication subsystem. Dropping it stops replication.
 pub struct Replication {
@@ -53,7 +58,7 @@ pub struct Replication {
 
 /// The state that all replication tasks share.
 pub(crate) struct Shared {
-    pub(crate) me: Origin,
+    pub(crate) local_origin: Origin,
     pub(crate) replica: Arc<dyn Replica>,
     pub(crate) membership: MembershipWatch,
     pub(crate) config: ReplicationConfig,
@@ -61,46 +66,46 @@ pub(crate) struct Shared {
     pub(crate) acks: Acks,
     /// Notified after every core event, because the event may have changed what this node knows about its
     /// peers.
-    pub(crate) learned: Notify,
-    pub(crate) forwards: Lanes<ForwardMethod>,
-    pub(crate) key_lanes: Lanes<KeysMethod>,
+    pub(crate) peer_state_changed: Notify,
+    pub(crate) forward_streams: RequestStreams<ForwardMethod>,
+    pub(crate) key_request_streams: RequestStreams<KeysMethod>,
     pub(crate) key_handler: OnceLock<Weak<dyn KeyHandler>>,
-    pub(crate) region: Region,
+    pub(crate) region: RegionState,
     /// Set once the cluster stores records with generations, which the previous release cannot read.
     needs_generations: AtomicBool,
-    pub(crate) broadcasts: super::broadcast::Broadcasts,
-    pub(crate) stopping: CancellationToken,
+    pub(crate) broadcasts: super::broadcast::BroadcastQueues,
+    pub(crate) shutdown_token: CancellationToken,
     /// Sends barriers to the push task, which completes each barrier once it has pushed all committed writes.
     push_barriers: mpsc::UnboundedSender<oneshot::Sender<()>>,
     channels: Arc<dyn PeerChannels>,
-    reports: Arc<dyn SyncReports>,
+    sync_reports: Arc<dyn SyncReports>,
     /// Set while a sync report to the membership module is in progress.
-    reporting: AtomicBool,
-    pub(crate) sent: Arc<SentBytes>,
-    registering: Mutex<()>,
-    company: watch::Sender<Company>,
-    pub(crate) state: Mutex<State>,
+    is_reporting_sync: AtomicBool,
+    pub(crate) sent_bytes: Arc<SentBytes>,
+    link_registration_lock: Mutex<()>,
+    region_connectivity: watch::Sender<RegionConnectivity>,
+    pub(crate) state: Mutex<DriverState>,
 }
 
 /// The replication core and the open links, guarded by one lock.
-pub(crate) struct State {
+pub(crate) struct DriverState {
     pub(crate) core: Core,
     rng: StdRng,
     links: BTreeMap<ReplicaId, OpenLink>,
-    links_opened: u64,
+    last_link_id: u64,
     /// Whether each peer's release lacked support for generations when its link last opened. Contains every
     /// peer that has connected since this node started.
-    is_outdated: BTreeMap<ReplicaId, bool>,
+    peer_lacks_generations: BTreeMap<ReplicaId, bool>,
 }
 
 struct OpenLink {
     id: u64,
     origin: LinkOrigin,
-    features: hello::Features,
-    sender: mpsc::Sender<Outgoing>,
+    features: hello::PeerFeatures,
+    sender: mpsc::Sender<OutgoingItem>,
     closed: CancellationToken,
     /// The monotonic time at which the peer last responded to a forwarded request or a probe.
-    responded_at: Duration,
+    last_response_at: Duration,
     probe: Option<probe::Probe>,
 }
 
@@ -112,54 +117,59 @@ impl Replication {
         replica: Arc<dyn Replica>,
         membership: MembershipWatch,
         channels: Arc<dyn PeerChannels>,
-        reports: Arc<dyn SyncReports>,
+        sync_reports: Arc<dyn SyncReports>,
         config: ReplicationConfig,
         env: Environment,
     ) -> Arc<Self> {
-        let me = replica.origin();
-        let topology = Topology::new(me, &membership.borrow());
+        let local_origin = replica.origin();
+        let topology = Topology::new(local_origin, &membership.borrow());
         let now = env.clock.now();
         let mut core = Core::new(config.clone(), topology, replica.clock_bounds(), now);
-        let company = watch::Sender::new(core.company(now.monotonic));
+        let region_connectivity = watch::Sender::new(core.region_connectivity(now.monotonic));
         replica.set_clock(core.clock_verdict());
-        replica.set_current_until(core.current_until());
+        replica.set_serving_deadline(core.serving_deadline());
         let rng = env.rng.fork("replication.core");
-        let region = Region::default();
+        let region = RegionState::default();
         region.publish(core.lease_state(), core.topology(), true);
-        let state =
-            State { core, rng, links: BTreeMap::new(), links_opened: 0, is_outdated: BTreeMap::new() };
+        let state = DriverState {
+            core,
+            rng,
+            links: BTreeMap::new(),
+            last_link_id: 0,
+            peer_lacks_generations: BTreeMap::new(),
+        };
         let (push_barriers, barriers) = mpsc::unbounded_channel();
-        let (broadcasts, to_broadcast) = super::broadcast::Broadcasts::new();
+        let (broadcasts, broadcast_queue) = super::broadcast::BroadcastQueues::new();
         let shared = Arc::new(Shared {
-            me,
+            local_origin,
             replica,
             membership,
             config,
             env,
             acks: Acks::default(),
-            learned: Notify::new(),
-            forwards: Lanes::default(),
-            key_lanes: Lanes::default(),
+            peer_state_changed: Notify::new(),
+            forward_streams: RequestStreams::default(),
+            key_request_streams: RequestStreams::default(),
             key_handler: OnceLock::new(),
             region,
             needs_generations: AtomicBool::new(false),
             broadcasts,
-            stopping: CancellationToken::new(),
+            shutdown_token: CancellationToken::new(),
             push_barriers,
             channels,
-            reports,
-            reporting: AtomicBool::new(false),
-            sent: Arc::default(),
-            registering: Mutex::new(()),
-            company,
+            sync_reports,
+            is_reporting_sync: AtomicBool::new(false),
+            sent_bytes: Arc::default(),
+            link_registration_lock: Mutex::new(()),
+            region_connectivity,
             state: Mutex::new(state),
         });
-        shared.spawn("replication.membership", shared.clone().follow_membership());
-        shared.spawn("replication.timer", shared.clone().tick());
-        shared.spawn("replication.push", shared.clone().push(barriers));
-        shared.spawn("replication.partials", shared.clone().complete_partials());
-        shared.spawn("replication.lapse", shared.clone().lapse());
-        shared.spawn("replication.broadcast", shared.clone().send_broadcasts(to_broadcast));
+        shared.spawn("replication.membership", shared.clone().watch_membership());
+        shared.spawn("replication.timer", shared.clone().run_tick_loop());
+        shared.spawn("replication.push", shared.clone().run_push_loop(barriers));
+        shared.spawn("replication.partials", shared.clone().run_partial_record_repair());
+        shared.spawn("replication.lapse", shared.clone().run_idle_expiry());
+        shared.spawn("replication.broadcast", shared.clone().send_broadcasts(broadcast_queue));
         Arc::new(Self { shared })
     }
 
@@ -171,11 +181,11 @@ impl Replication {
     }
 
     /// Returns the replication lag: the maximum age of the writes that this node may be missing. See
-    /// [`Core::lag`].
+    /// [`Core::replication_lag`].
     #[must_use]
     pub fn lag(&self) -> Duration {
         let now = self.shared.env.clock.monotonic();
-        self.shared.state.lock().core.lag(now)
+        self.shared.state.lock().core.replication_lag(now)
     }
 
     /// Returns the number of log entries that this node knows it is missing.
@@ -188,7 +198,12 @@ impl Replication {
     /// cannot be downgraded, because the previous release does not open its data directory.
     pub fn all_support_generations(&self) -> bool {
         let state = self.shared.state.lock();
-        state.core.topology().peers().iter().all(|peer| state.is_outdated.get(peer) == Some(&false))
+        state
+            .core
+            .topology()
+            .peers()
+            .iter()
+            .all(|peer| state.peer_lacks_generations.get(peer) == Some(&false))
     }
 
     /// Rejects all future links with nodes whose release does not support generations.
@@ -218,25 +233,25 @@ impl Replication {
 
     /// Subscribes to changes in this node's connectivity to the other nodes of its region.
     #[must_use]
-    pub fn company(&self) -> watch::Receiver<Company> {
-        self.shared.company.subscribe()
+    pub fn watch_region_connectivity(&self) -> watch::Receiver<RegionConnectivity> {
+        self.shared.region_connectivity.subscribe()
     }
 
     /// Returns the bytes sent on links to other regions since startup, excluding TLS overhead.
     #[must_use]
     pub fn wan_sent_bytes_total(&self) -> u64 {
-        self.shared.sent.wan()
+        self.shared.sent_bytes.cross_region()
     }
 
     /// Returns the counters of bytes sent to other nodes, by traffic type.
     #[must_use]
     pub fn sent_bytes(&self) -> &SentBytes {
-        &self.shared.sent
+        &self.shared.sent_bytes
     }
 
     /// Waits until all linked peers have received the writes that this node has accepted, or had to relay, so
     /// far. Call this before shutdown, so that the peers can serve those writes afterward.
-    pub async fn handed_over(&self) {
+    pub async fn flush_to_peers(&self) {
         let shared = &self.shared;
         let (pushed, barrier) = oneshot::channel();
         // An error means that replication has stopped, so there is nothing to wait for.
@@ -245,29 +260,30 @@ impl Replication {
         }
         // Read the clock after the barrier, because a peer's lag is measured from the time at which an entry
         // was pushed.
-        let asked_at = shared.env.clock.monotonic();
+        let started_at = shared.env.clock.monotonic();
         loop {
-            let waited_ms = shared.env.clock.monotonic().saturating_sub(asked_at).as_millis();
+            let waited_ms = shared.env.clock.monotonic().saturating_sub(started_at).as_millis();
             // Ignore entries that were pushed after the barrier. Otherwise, steady traffic could prolong the
             // wait indefinitely.
-            let is_due = |peer: &PeerState| peer.lag_entries > 0 && u128::from(peer.lag_ms) >= waited_ms;
-            if !self.peers().iter().any(|peer| peer.connected && is_due(peer)) {
+            let lacks_earlier_entries =
+                |peer: &PeerState| peer.lag_entries > 0 && u128::from(peer.lag_ms) >= waited_ms;
+            if !self.peers().iter().any(|peer| peer.connected && lacks_earlier_entries(peer)) {
                 return;
             }
-            tokio::time::sleep(HANDED_OVER_POLL).await;
+            tokio::time::sleep(FLUSH_POLL_INTERVAL).await;
         }
     }
 
     /// Closes all links and stops all replication tasks.
     #[allow(clippy::unused_async, reason = "the node's parts stop alike")]
     pub async fn shutdown(&self) {
-        self.shared.stopping.cancel();
+        self.shared.shutdown_token.cancel();
     }
 }
 
 impl Drop for Replication {
     fn drop(&mut self) {
-        self.shared.stopping.cancel();
+        self.shared.shutdown_token.cancel();
     }
 }
 
@@ -282,7 +298,7 @@ impl Shared {
 
     /// Returns the `Caller` message that identifies this node in requests to peers.
     pub(crate) fn caller(&self) -> pb::Caller {
-        hello::caller(&self.membership(), self.me)
+        hello::caller(&self.membership(), self.local_origin)
     }
 
     /// Returns the maximum size of a gRPC message on any replication stream, in bytes.
@@ -293,7 +309,7 @@ impl Shared {
     }
 
     /// Returns the IDs of the peers that have an open link.
-    pub(crate) fn connected(&self) -> Vec<ReplicaId> {
+    pub(crate) fn linked_peers(&self) -> Vec<ReplicaId> {
         self.state.lock().links.keys().copied().collect()
     }
 
@@ -308,8 +324,22 @@ impl Shared {
 
     /// Returns whether `peer` has an open link and reported in its handshake that it can decrypt encrypted
     /// session IDs.
-    pub(crate) fn opens_sealed_ids(&self, peer: ReplicaId) -> bool {
-        self.state.lock().links.get(&peer).is_some_and(|link| link.features.opens_sealed_ids)
+    pub(crate) fn supports_encrypted_ids(&self, peer: ReplicaId) -> bool {
+        self.state.lock().links.get(&peer).is_some_and(|link| link.features.supports_encrypted_ids)
+    }
+}
+
+impl Replication {
+    #[deprecated(note = "renamed to `watch_region_connectivity`")]
+    #[doc(hidden)]
+    pub fn company(&self) -> watch::Receiver<RegionConnectivity> {
+        self.watch_region_connectivity()
+    }
+
+    #[deprecated(note = "renamed to `flush_to_peers`")]
+    #[doc(hidden)]
+    pub async fn handed_over(&self) {
+        self.flush_to_peers().await
     }
 }
 

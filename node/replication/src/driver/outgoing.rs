@@ -9,56 +9,56 @@ use sojourn_storage::engine::LogEntry;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
-use super::sent::SentBytes;
+use super::sent_bytes::SentBytes;
 use super::wire;
 use crate::batch;
 use crate::core::Message;
 
 /// An item in a link's send queue: either log entries or a protocol message.
-pub(super) enum Outgoing {
+pub(super) enum OutgoingItem {
     Entries { entries: Vec<Arc<LogEntry>>, relay: bool },
     Message(Message),
 }
 
 /// The encoder, batch limits and byte counters for the sending side of one link.
-pub(super) struct Sending {
+pub(super) struct LinkWriter {
     pub(super) encoder: batch::Encoder,
-    pub(super) entries_max: usize,
-    pub(super) bytes_max: usize,
+    pub(super) batch_entries_max: usize,
+    pub(super) batch_bytes_max: usize,
     pub(super) compress_bytes_min: usize,
-    pub(super) sent: Arc<SentBytes>,
+    pub(super) sent_bytes: Arc<SentBytes>,
     /// Whether the peer is in another region.
-    pub(super) is_remote: bool,
+    pub(super) is_cross_region: bool,
 }
 
-struct State {
-    queue: mpsc::Receiver<Outgoing>,
+struct FrameStreamState {
+    queue: mpsc::Receiver<OutgoingItem>,
     /// An item that was dequeued but could not join the previous batch. It is sent next.
-    next: Option<Outgoing>,
-    sending: Sending,
+    carried_over: Option<OutgoingItem>,
+    writer: LinkWriter,
     closed: CancellationToken,
 }
 
 /// Returns the stream of a link's outgoing frames, starting with `first`. The stream ends when the link is
 /// closed.
-pub(super) fn frames(
+pub(super) fn outgoing_frames(
     first: pb::Frame,
-    queue: mpsc::Receiver<Outgoing>,
-    sending: Sending,
+    queue: mpsc::Receiver<OutgoingItem>,
+    writer: LinkWriter,
     closed: CancellationToken,
 ) -> impl Stream<Item = pb::Frame> + Send + 'static {
-    let state = State { queue, next: None, sending, closed };
+    let state = FrameStreamState { queue, carried_over: None, writer, closed };
     let rest = futures::stream::unfold(state, |mut state| async move {
         let frame = state.next_frame().await?;
-        state.sending.sent.add_frame(&frame, state.sending.is_remote);
+        state.writer.sent_bytes.add_frame(&frame, state.writer.is_cross_region);
         Some((frame, state))
     });
     futures::StreamExt::chain(futures::stream::iter([first]), rest)
 }
 
-impl State {
+impl FrameStreamState {
     async fn next_frame(&mut self) -> Option<pb::Frame> {
-        let outgoing = match self.next.take() {
+        let outgoing = match self.carried_over.take() {
             Some(next) => next,
             None => tokio::select! {
                 () = self.closed.cancelled() => return None,
@@ -66,37 +66,37 @@ impl State {
             },
         };
         Some(match outgoing {
-            Outgoing::Message(message) => wire::encode(message),
-            Outgoing::Entries { entries, relay } => self.batch(entries, relay),
+            OutgoingItem::Message(message) => wire::encode(message),
+            OutgoingItem::Entries { entries, relay } => self.build_batch_frame(entries, relay),
         })
     }
 
     /// Encodes `entries` as one batch, together with as many queued entries as fit the batch limits.
-    fn batch(&mut self, mut entries: Vec<Arc<LogEntry>>, relay: bool) -> pb::Frame {
-        let cost = |entries: &[Arc<LogEntry>]| -> usize {
+    fn build_batch_frame(&mut self, mut entries: Vec<Arc<LogEntry>>, relay: bool) -> pb::Frame {
+        let estimate_bytes = |entries: &[Arc<LogEntry>]| -> usize {
             entries.iter().map(|entry| entry.fragment.len() + 24).sum()
         };
-        let mut bytes = cost(&entries);
+        let mut bytes = estimate_bytes(&entries);
         while let Ok(outgoing) = self.queue.try_recv() {
             match outgoing {
-                Outgoing::Entries { entries: more, relay: alike }
-                    if alike == relay
-                        && bytes + cost(&more) <= self.sending.bytes_max
-                        && entries.len() + more.len() <= self.sending.entries_max =>
+                OutgoingItem::Entries { entries: more_entries, relay: other_relay }
+                    if other_relay == relay
+                        && bytes + estimate_bytes(&more_entries) <= self.writer.batch_bytes_max
+                        && entries.len() + more_entries.len() <= self.writer.batch_entries_max =>
                 {
-                    bytes += cost(&more);
-                    entries.extend(more);
+                    bytes += estimate_bytes(&more_entries);
+                    entries.extend(more_entries);
                 }
                 other => {
                     // Stop at the first item that cannot join the batch, which preserves the order of the
                     // queue.
-                    self.next = Some(other);
+                    self.carried_over = Some(other);
                     break;
                 }
             }
         }
-        let compress_bytes_min = self.sending.compress_bytes_min;
-        let bytes = self.sending.encoder.encode(&entries, relay, compress_bytes_min);
-        wire::batch(bytes.into(), &entries)
+        let compress_bytes_min = self.writer.compress_bytes_min;
+        let bytes = self.writer.encoder.encode(&entries, relay, compress_bytes_min);
+        wire::batch_frame(bytes.into(), &entries)
     }
 }

@@ -12,25 +12,25 @@ use sojourn_membership::Node;
 use sojourn_model::session::ReplicaId;
 use tokio_util::sync::CancellationToken;
 
-use super::dial::expectation;
+use super::dial::expected_identity;
 use super::{Replication, Shared};
 use crate::core::Event;
-use crate::fetch::{FetchError, Wanted};
-use crate::reach::SILENCE_MAX;
+use crate::fetch::{FetchError, FetchScope};
+use crate::reachability::UNRESPONSIVE_WAIT_MAX;
 
 /// How long a neighbor may be silent before it must be probed. Only writes that are forwarded within this
 /// time after the neighbor freezes can hang.
-const QUIET_MAX: Duration = Duration::from_millis(20);
+const NEIGHBOR_SILENCE_MAX: Duration = Duration::from_millis(20);
 
 /// Initial backoff between probe attempts. It is short because a starting peer dials just before it accepts
 /// requests.
-const RETRY_MIN: Duration = Duration::from_millis(10);
+const RETRY_DELAY_MIN: Duration = Duration::from_millis(10);
 
 /// The state of a probe that is still in progress.
 #[derive(Clone)]
 pub(crate) struct Probe {
     /// The monotonic time since which this node has been waiting for a response from the peer.
-    since: Duration,
+    waiting_since: Duration,
     pub(super) has_failed: bool,
     succeeded: CancellationToken,
 }
@@ -46,42 +46,48 @@ impl Replication {
             let Some(link) = state.links.get(&peer) else { return false };
             // A probe would double the latency of a cross-region request, so probe such a peer only after a
             // missed heartbeat.
-            let quiet_max = match state.core.topology().is_neighbor(peer) {
-                true => QUIET_MAX,
-                false => Duration::from_millis(shared.config.heartbeat_ms) + SILENCE_MAX,
+            let silence_max = match state.core.topology().is_neighbor(peer) {
+                true => NEIGHBOR_SILENCE_MAX,
+                false => Duration::from_millis(shared.config.heartbeat_ms) + UNRESPONSIVE_WAIT_MAX,
             };
-            let heard_at = link.responded_at.max(state.core.last_heard(peer).unwrap_or_default());
-            if link.probe.is_none() && now.saturating_sub(heard_at) <= quiet_max {
+            let last_seen_at =
+                link.last_response_at.max(state.core.last_message_at(peer).unwrap_or_default());
+            if link.probe.is_none() && now.saturating_sub(last_seen_at) <= silence_max {
                 return true;
             }
         }
-        let Some(probe) = shared.probe(peer, now) else { return false };
+        let Some(probe) = shared.get_or_start_probe(peer, now) else { return false };
         // The timeout runs from the start of the probe, so later requests do not each wait for the full time.
-        let left = (probe.since + self.patience(peer)).saturating_sub(now);
-        tokio::time::timeout(left, probe.succeeded.cancelled()).await.is_ok()
+        let time_left = (probe.waiting_since + self.suspicion_timeout(peer)).saturating_sub(now);
+        tokio::time::timeout(time_left, probe.succeeded.cancelled()).await.is_ok()
     }
 
     /// Marks `peer` as suspect, after it has left a request unanswered for [`Self::suspicion_timeout`].
-    pub fn suspect(&self, peer: ReplicaId) {
+    pub fn mark_suspect(&self, peer: ReplicaId) {
         // Backdate the probe, so that the peer counts as suspect immediately.
-        let since = self.shared.env.clock.monotonic().saturating_sub(self.patience(peer));
-        self.shared.probe(peer, since);
+        let since = self.shared.env.clock.monotonic().saturating_sub(self.suspicion_timeout(peer));
+        self.shared.get_or_start_probe(peer, since);
     }
 
     /// Returns whether `peer` has failed to respond for longer than [`Self::suspicion_timeout`].
     pub fn is_suspect(&self, peer: ReplicaId) -> bool {
-        let since =
-            self.shared.state.lock().links.get(&peer).and_then(|link| Some(link.probe.as_ref()?.since));
-        since.is_some_and(|since| self.shared.env.clock.monotonic() >= since + self.patience(peer))
+        let since = self
+            .shared
+            .state
+            .lock()
+            .links
+            .get(&peer)
+            .and_then(|link| Some(link.probe.as_ref()?.waiting_since));
+        since.is_some_and(|since| self.shared.env.clock.monotonic() >= since + self.suspicion_timeout(peer))
     }
 }
 
 impl Shared {
     /// Records the current time as the last time at which `peer` responded.
-    pub(crate) fn note_response(&self, peer: ReplicaId) {
+    pub(crate) fn record_response_time(&self, peer: ReplicaId) {
         let now = self.env.clock.monotonic();
         if let Some(link) = self.state.lock().links.get_mut(&peer) {
-            link.responded_at = now;
+            link.last_response_at = now;
         }
     }
 
@@ -94,19 +100,24 @@ impl Shared {
 
     /// Drops the cached connection to `node` and closes the request streams to it. A connection from before a
     /// network partition, and its streams, can appear open long after the partition heals.
-    pub(super) fn forget_connection(&self, node: &Node) {
-        self.channels.forget(&node.address, &expectation(node));
-        self.forwards.close(node.replica);
-        self.key_lanes.close(node.replica);
+    pub(super) fn reset_connection(&self, node: &Node) {
+        self.channels.forget(&node.address, &expected_identity(node));
+        self.forward_streams.close(node.replica);
+        self.key_request_streams.close(node.replica);
     }
 
     /// Returns the probe of `peer` that is in progress, or starts a new one. Returns `None` if the peer has
     /// no open link.
-    pub(crate) fn probe(self: &Arc<Self>, peer: ReplicaId, since: Duration) -> Option<Probe> {
+    pub(crate) fn get_or_start_probe(
+        self: &Arc<Self>,
+        peer: ReplicaId,
+        waiting_since: Duration,
+    ) -> Option<Probe> {
         let mut state = self.state.lock();
         let link = state.links.get_mut(&peer)?;
         if link.probe.is_none() {
-            link.probe = Some(Probe { since, has_failed: false, succeeded: CancellationToken::new() });
+            link.probe =
+                Some(Probe { waiting_since, has_failed: false, succeeded: CancellationToken::new() });
             let probing =
                 link.closed.clone().run_until_cancelled_owned(self.clone().run_probe(peer, link.id));
             self.spawn("replication.probe", async move {
@@ -118,20 +129,20 @@ impl Shared {
 
     /// Sends empty fetches to `peer`, with exponential backoff, until one succeeds.
     async fn run_probe(self: Arc<Self>, peer: ReplicaId, link: u64) {
-        let mut retry = RETRY_MIN;
-        while let Err(error) = self.fetch_from(peer, &[], Wanted::State).await {
+        let mut retry_delay = RETRY_DELAY_MIN;
+        while let Err(error) = self.fetch_from(peer, &[], FetchScope::State).await {
             sojourn_base::debug!(%peer, %error, "a connected peer is not responding to requests");
             // Compare the link IDs, because a newer link to the peer has its own probe.
             if let Some(open) = self.state.lock().links.get_mut(&peer).filter(|open| open.id == link) {
                 open.probe.iter_mut().for_each(|probe| probe.has_failed = true);
             }
             if let (FetchError::Slow(_), Some(node)) = (error, self.member(peer)) {
-                self.forget_connection(&node);
+                self.reset_connection(&node);
             }
-            tokio::time::sleep(retry).await;
-            retry = (retry * 2).min(Duration::from_millis(self.config.reconnect_ms_max));
+            tokio::time::sleep(retry_delay).await;
+            retry_delay = (retry_delay * 2).min(Duration::from_millis(self.config.reconnect_ms_max));
         }
-        self.note_response(peer);
+        self.record_response_time(peer);
         let probe = self
             .state
             .lock()
@@ -140,6 +151,6 @@ impl Shared {
             .filter(|open| open.id == link)
             .and_then(|open| open.probe.take());
         probe.iter().for_each(|probe| probe.succeeded.cancel());
-        self.handle(Event::Dialable { peer, link, is_dialable: true });
+        self.handle_event(Event::DialabilityChanged { peer, link, is_dialable: true });
     }
 }

@@ -14,9 +14,9 @@ use sojourn_proto::replication::v1::replication_service_server::{
 use sojourn_proto::session::v1::{PipelineRequest, PipelineResponse};
 use tonic::{Request, Response, Status, Streaming};
 
-use super::hello::{self, Refusal, check_caller, check_hello};
+use super::hello::{self, PeerRejection, check_caller, check_hello};
 use super::{Replication, Shared};
-use crate::fetch::{self, Wanted};
+use crate::fetch::{self, FetchScope};
 use crate::forward::ForwardHandler;
 use crate::transfer::TransferOut;
 
@@ -26,29 +26,33 @@ pub type ReplicationServer = ReplicationServiceServer<Service>;
 /// The request handlers behind [`ReplicationServer`].
 pub struct Service {
     shared: Arc<Shared>,
-    forwarded: Arc<dyn ForwardHandler>,
+    forward_handler: Arc<dyn ForwardHandler>,
 }
 
-type Answers<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send + 'static>>;
+type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send + 'static>>;
 
 impl Replication {
     /// Creates the gRPC service for other nodes. `forward_handler` handles the client requests that they
     /// forward.
     #[must_use]
-    pub fn service(&self, forwarded: Arc<dyn ForwardHandler>) -> ReplicationServer {
-        let service = Service { shared: self.shared.clone(), forwarded };
+    pub fn service(&self, forward_handler: Arc<dyn ForwardHandler>) -> ReplicationServer {
+        let service = Service { shared: self.shared.clone(), forward_handler };
         ReplicationServiceServer::new(service).max_decoding_message_size(self.shared.message_bytes_max())
     }
 }
 
-fn identity<T>(request: &Request<T>) -> Result<PeerIdentity, Status> {
+fn peer_identity<T>(request: &Request<T>) -> Result<PeerIdentity, Status> {
     let identity = request.extensions().get::<PeerIdentity>().cloned();
     identity.ok_or_else(|| Status::unauthenticated("a node certificate is required"))
 }
 
 impl Service {
-    fn check(&self, caller: Option<&pb::Caller>, identity: &PeerIdentity) -> Result<Origin, Refusal> {
-        check_caller(&self.shared.membership(), self.shared.me.replica, caller, identity)
+    fn authorize_caller(
+        &self,
+        caller: Option<&pb::Caller>,
+        identity: &PeerIdentity,
+    ) -> Result<Origin, PeerRejection> {
+        check_caller(&self.shared.membership(), self.shared.local_origin.replica, caller, identity)
     }
 
     /// Authorizes the caller, validates the partition number, and starts an outgoing transfer.
@@ -58,13 +62,13 @@ impl Service {
         identity: &PeerIdentity,
         partition: u32,
     ) -> Result<TransferOut, Status> {
-        let peer = self.check(caller, identity)?;
-        let count = self.shared.membership().layout.partitions.len();
-        let number = u16::try_from(partition).ok().filter(|number| usize::from(*number) < count);
+        let peer = self.authorize_caller(caller, identity)?;
+        let partition_count = self.shared.membership().layout.partitions.len();
+        let number = u16::try_from(partition).ok().filter(|number| usize::from(*number) < partition_count);
         let partition = number.map(Partition).ok_or_else(|| {
             Status::invalid_argument(format!(
                 "partition {partition} is out of range; allowed: 0 to {}",
-                count.saturating_sub(1)
+                partition_count.saturating_sub(1)
             ))
         })?;
         sojourn_base::info!(peer = %peer.replica, partition = partition.0, "transferring a partition");
@@ -77,16 +81,17 @@ impl Service {
 
     /// Checks that the certificate belongs to a current member, and returns its replica ID. Used for streams
     /// that carry no `Caller` message.
-    fn check_identity(&self, identity: &PeerIdentity) -> Result<ReplicaId, Status> {
+    fn authorize_certificate(&self, identity: &PeerIdentity) -> Result<ReplicaId, Status> {
         let PeerIdentity::Node { name, region } = identity else {
             return Err(Status::permission_denied(format!(
                 "only nodes may forward requests, and {identity} is not a node"
             )));
         };
         let membership = self.shared.membership();
-        let mut named = membership.nodes.values().filter(|node| node.name == *name && node.region == *region);
+        let mut matching_nodes =
+            membership.nodes.values().filter(|node| node.name == *name && node.region == *region);
         // A removed node can have the same name and region as the node that replaced it.
-        let member = named.find(|node| node.state != NodeState::Removed);
+        let member = matching_nodes.find(|node| node.state != NodeState::Removed);
         member.map(|node| node.replica).ok_or_else(|| {
             let epoch = membership.epoch;
             Status::failed_precondition(format!("{identity} is not a member as of epoch {epoch}"))
@@ -96,42 +101,41 @@ impl Service {
 
 #[async_trait::async_trait]
 impl ReplicationService for Service {
-    type LinkStream = Answers<pb::Frame>;
+    type LinkStream = ResponseStream<pb::Frame>;
 
     async fn link(
         &self,
         request: Request<Streaming<pb::Frame>>,
     ) -> Result<Response<Self::LinkStream>, Status> {
-        let identity = identity(&request)?;
+        let identity = peer_identity(&request)?;
         let shared = self.shared.clone();
         let mut inbound = request.into_inner();
-        let first = shared.in_time(inbound.message()).await?;
-        let features = hello::Features::of(first.as_ref());
-        let peer = check_hello(&shared.membership(), shared.me.replica, first, &identity).inspect_err(
-            |refusal| match refusal {
+        let first = shared.with_connect_timeout(inbound.message()).await?;
+        let features = hello::PeerFeatures::from_first_frame(first.as_ref());
+        let peer = check_hello(&shared.membership(), shared.local_origin.replica, first, &identity)
+            .inspect_err(|refusal| match refusal {
                 // The membership module logs this mismatch once. A warning here would repeat on every retry.
-                Refusal::ClusterKey { .. } => {
+                PeerRejection::ClusterKey { .. } => {
                     sojourn_base::debug!(caller = %identity, %refusal, "rejected a replication link")
                 }
                 _ => sojourn_base::warn!(caller = %identity, %refusal, "rejected a replication link"),
-            },
-        )?;
-        let (mut new, frames) = shared.new_link(peer.replica, peer.replica);
-        new.features = features;
-        let running = shared.clone();
+            })?;
+        let (mut pending_link, frames) = shared.new_link(peer.replica, peer.replica);
+        pending_link.features = features;
+        let task_shared = shared.clone();
         shared.spawn("replication.link", async move {
-            running.run_link(peer, new, inbound).await;
+            task_shared.run_link(peer, pending_link, inbound).await;
         });
         Ok(Response::new(Box::pin(frames.map(Ok))))
     }
 
     async fn fetch(&self, request: Request<pb::FetchRequest>) -> Result<Response<pb::FetchResponse>, Status> {
-        let identity = identity(&request)?;
+        let identity = peer_identity(&request)?;
         let pb::FetchRequest { caller, keys, heads } = request.into_inner();
-        self.check(caller.as_ref(), &identity)?;
-        if keys.len() > fetch::KEYS_MAX {
+        self.authorize_caller(caller.as_ref(), &identity)?;
+        if keys.len() > fetch::FETCH_KEYS_MAX {
             let message =
-                format!("the request has {} keys, but the limit is {}", keys.len(), fetch::KEYS_MAX);
+                format!("the request has {} keys, but the limit is {}", keys.len(), fetch::FETCH_KEYS_MAX);
             return Err(Status::invalid_argument(message));
         }
         let keys = keys.into_iter().map(|key| <[u8; 16]>::try_from(&key[..]).map(Key).map_err(|_| key.len()));
@@ -140,68 +144,69 @@ impl ReplicationService for Service {
         })?;
         let shared = &self.shared;
         let bytes_max = shared.message_bytes_max() / 2;
-        let wanted = if heads { Wanted::Head } else { Wanted::State };
-        let answer = fetch::answer(&*shared.replica, &shared.membership, keys, wanted, bytes_max).await;
+        let scope = if heads { FetchScope::Head } else { FetchScope::State };
+        let answer =
+            fetch::serve_fetch_request(&*shared.replica, &shared.membership, keys, scope, bytes_max).await;
         let answer = answer.map_err(|error| Status::unavailable(error.to_string()))?;
-        shared.sent.add_repair(&answer);
+        shared.sent_bytes.add_repair_message(&answer);
         Ok(Response::new(answer))
     }
 
-    type TransferStream = Answers<pb::TransferChunk>;
+    type TransferStream = ResponseStream<pb::TransferChunk>;
 
     async fn transfer(
         &self,
         request: Request<pb::TransferRequest>,
     ) -> Result<Response<Self::TransferStream>, Status> {
-        let identity = identity(&request)?;
+        let identity = peer_identity(&request)?;
         let pb::TransferRequest { caller, partition } = request.into_inner();
         let outgoing = self.begin_transfer(caller.as_ref(), &identity, partition)?;
-        Ok(Response::new(Box::pin(self.shared.transfer_out(outgoing, None))))
+        Ok(Response::new(Box::pin(self.shared.outgoing_chunks(outgoing, None))))
     }
 
-    type ReconcileStream = Answers<pb::TransferChunk>;
+    type ReconcileStream = ResponseStream<pb::TransferChunk>;
 
     async fn reconcile(
         &self,
         request: Request<Streaming<pb::ReconcileRequest>>,
     ) -> Result<Response<Self::ReconcileStream>, Status> {
-        let identity = identity(&request)?;
+        let identity = peer_identity(&request)?;
         let mut requests = request.into_inner();
-        let first = self.shared.in_time(requests.message()).await?.unwrap_or_default();
+        let first = self.shared.with_connect_timeout(requests.message()).await?.unwrap_or_default();
         let mut outgoing = self.begin_transfer(first.caller.as_ref(), &identity, first.partition)?;
-        outgoing.take(&first).map_err(|error| Status::invalid_argument(error.to_string()))?;
-        Ok(Response::new(Box::pin(self.shared.transfer_out(outgoing, Some(requests)))))
+        outgoing.handle_request(&first).map_err(|error| Status::invalid_argument(error.to_string()))?;
+        Ok(Response::new(Box::pin(self.shared.outgoing_chunks(outgoing, Some(requests)))))
     }
 
-    type ForwardStream = Answers<PipelineResponse>;
+    type ForwardStream = ResponseStream<PipelineResponse>;
 
     async fn forward(
         &self,
         request: Request<Streaming<PipelineRequest>>,
     ) -> Result<Response<Self::ForwardStream>, Status> {
-        let identity = identity(&request)?;
-        let caller = self.check_identity(&identity)?;
-        let opens_sealed_ids = self.shared.opens_sealed_ids(caller);
-        Ok(Response::new(self.forwarded.answer(request.into_inner().boxed(), opens_sealed_ids)))
+        let identity = peer_identity(&request)?;
+        let caller = self.authorize_certificate(&identity)?;
+        let opens_sealed_ids = self.shared.supports_encrypted_ids(caller);
+        Ok(Response::new(self.forward_handler.answer(request.into_inner().boxed(), opens_sealed_ids)))
     }
-    type KeysStream = Answers<pb::KeyResponses>;
+    type KeysStream = ResponseStream<pb::KeyResponses>;
 
     async fn keys(
         &self,
         request: Request<Streaming<pb::KeyRequests>>,
     ) -> Result<Response<Self::KeysStream>, Status> {
-        self.check_identity(&identity(&request)?)?;
-        Ok(Response::new(self.shared.serve_keys(request.into_inner())?))
+        self.authorize_certificate(&peer_identity(&request)?)?;
+        Ok(Response::new(self.shared.serve_key_requests(request.into_inner())?))
     }
 
     async fn broadcast(
         &self,
         request: Request<pb::BroadcastRequest>,
     ) -> Result<Response<pb::BroadcastResponse>, Status> {
-        let identity = identity(&request)?;
+        let identity = peer_identity(&request)?;
         let request = request.into_inner();
-        self.check(request.caller.as_ref(), &identity)?;
-        self.shared.broadcasts.take(request);
+        self.authorize_caller(request.caller.as_ref(), &identity)?;
+        self.shared.broadcasts.deliver_incoming(request);
         Ok(Response::new(pb::BroadcastResponse {}))
     }
 }

@@ -4,13 +4,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use sojourn_base::telemetry::traces;
-use sojourn_model::session::{Origin, Partition, ReplicaId, Retired};
+use sojourn_model::session::{Origin, Partition, ReplicaId, RetiredOrigins};
 use sojourn_proto::replication::v1 as pb;
 use sojourn_proto::replication::v1::frame::Kind;
-use sojourn_storage::engine::{DiskMark, Gap, LogEntry};
+use sojourn_storage::engine::{DiskWatermark, Gap, LogEntry};
 
 use crate::core::{
-    Applied, Beat, Hashes, LeaseGrant, LeaseRequest, Message, PartitionDigests, PartitionFloors,
+    Confirmation, GossipHashes, Heartbeat, LeaseGrant, LeaseRequest, Message, PartitionDigests,
+    PartitionFloors,
 };
 use crate::vectors;
 
@@ -21,19 +22,19 @@ pub(super) struct FrameError;
 
 /// The content of a frame received after the handshake.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Inbound {
+pub(super) enum InboundFrame {
     Batch(Bytes),
     Message(Message),
 }
 
-pub(super) fn frame(kind: Kind) -> pb::Frame {
+pub(super) fn untraced_frame(kind: Kind) -> pb::Frame {
     pb::Frame { kind: Some(kind), traces: Vec::new() }
 }
 
 /// Builds a frame from an encoded batch, and attaches the trace context of each traced entry.
-pub(super) fn batch(encoded: Bytes, entries: &[Arc<LogEntry>]) -> pb::Frame {
-    let trace = |(at, entry): (usize, &Arc<LogEntry>)| {
-        let (entry, traceparent) = (u32::try_from(at).ok()?, entry.trace.as_ref()?.to_string());
+pub(super) fn batch_frame(encoded: Bytes, entries: &[Arc<LogEntry>]) -> pb::Frame {
+    let trace = |(index, entry): (usize, &Arc<LogEntry>)| {
+        let (entry, traceparent) = (u32::try_from(index).ok()?, entry.trace.as_ref()?.to_string());
         Some(pb::EntryTrace { entry, traceparent })
     };
     let traces = entries.iter().enumerate().filter_map(trace).collect();
@@ -41,25 +42,27 @@ pub(super) fn batch(encoded: Bytes, entries: &[Arc<LogEntry>]) -> pb::Frame {
 }
 
 /// Attaches the trace contexts received in a frame to the decoded entries that they belong to.
-pub(super) fn tie(entries: &mut [LogEntry], told: Vec<pb::EntryTrace>) {
-    for pb::EntryTrace { entry, traceparent } in told {
-        let entry = usize::try_from(entry).ok().and_then(|at| entries.get_mut(at));
+pub(super) fn attach_traces(entries: &mut [LogEntry], entry_traces: Vec<pb::EntryTrace>) {
+    for pb::EntryTrace { entry, traceparent } in entry_traces {
+        let entry = usize::try_from(entry).ok().and_then(|index| entries.get_mut(index));
         if let Some(entry) = entry {
-            entry.trace = traces::received(&traceparent);
+            entry.trace = traces::accept_traceparent(&traceparent);
         }
     }
 }
 
 pub(super) fn encode(message: Message) -> pb::Frame {
-    frame(match message {
+    untraced_frame(match message {
         Message::BatchAck { entries } => Kind::BatchAck(pb::BatchAck { entries }),
-        Message::Applied(Applied { incarnation, dots }) => {
+        Message::Applied(Confirmation { incarnation, dots }) => {
             let pair = |(partition, seq): (Partition, u64)| [partition.0.into(), seq];
             Kind::Applied(pb::Applied { incarnation, dots: dots.into_iter().flat_map(pair).collect() })
         }
-        Message::Hashes(Hashes { vectors, digests, differed }) => {
-            Kind::Hashes(pb::Hashes { vectors: hash_bytes(vectors), digests: hash_bytes(digests), differed })
-        }
+        Message::Hashes(GossipHashes { vectors, digests, differed }) => Kind::Hashes(pb::Hashes {
+            vectors: encode_hash(vectors),
+            digests: encode_hash(digests),
+            differed,
+        }),
         Message::Digests(digests) => Kind::Digests(pb::Digests { digests: encode_digests(&digests) }),
         Message::Vectors { vectors, reply_wanted } => {
             Kind::Vectors(pb::Vectors { partitions: vectors::encode(&vectors).into(), reply_wanted })
@@ -79,18 +82,22 @@ pub(super) fn encode(message: Message) -> pb::Frame {
         }
         Message::GapsAsked(gaps) => Kind::GapsAsked(pb::GapsAsked { gaps: encode_gaps(gaps) }),
         Message::GapsShared(gaps) => Kind::GapsShared(pb::GapsShared { gaps: encode_gaps(gaps) }),
-        Message::LeaseRequest(LeaseRequest { sent_us, claim, lacking }) => {
-            Kind::LeaseRequest(pb::LeaseRequest { sent_us, claim, lacking: vectors::encode(&lacking).into() })
+        Message::LeaseRequest(LeaseRequest { sent_us, claim_id, lagging_vectors }) => {
+            Kind::LeaseRequest(pb::LeaseRequest {
+                sent_us,
+                claim: claim_id,
+                lacking: vectors::encode(&lagging_vectors).into(),
+            })
         }
         Message::LeaseGrant(grant) => Kind::LeaseGrant(pb::LeaseGrant {
             requested_us: grant.requested_us,
             cannot_dial: grant.cannot_dial,
             is_granted: grant.is_granted,
-            respected_claim: grant.respected_claim,
-            claim: grant.claim,
+            respected_claim: grant.accepted_claim_id,
+            claim: grant.claim_id,
             layout_version: grant.layout_version,
-            placement: grant.placement,
-            held: vectors::encode(&grant.held).into(),
+            placement: grant.placement_hash,
+            held: vectors::encode(&grant.required_writes).into(),
         }),
         Message::RetireProposal { round, floors } => {
             Kind::RetireProposal(pb::RetireProposal { round, floors: encode_floors(&floors) })
@@ -99,43 +106,45 @@ pub(super) fn encode(message: Message) -> pb::Frame {
             let rejected = rejected.into_iter().map(|partition| partition.0.into()).collect();
             Kind::RetireVote(pb::RetireVote { round, rejected })
         }
-        Message::Retired(floors) => Kind::Retired(pb::Retired { floors: encode_floors(&floors) }),
-        Message::Remembered(DiskMark { incarnation, synced_block }) => {
+        Message::OriginsRetired(floors) => Kind::Retired(pb::Retired { floors: encode_floors(&floors) }),
+        Message::PreviousDiskMark(DiskWatermark { incarnation, synced_block }) => {
             Kind::Remembered(pb::Remembered { incarnation, synced_block })
         }
         Message::Seen(seen) => Kind::Seen(pb::Seen { partitions: vectors::encode(&seen).into() }),
-        Message::Heartbeat(Beat { sent_us, echo_us, held_us, wall_ms, synced_block }) => {
+        Message::Heartbeat(Heartbeat { sent_us, echo_us, held_us, wall_ms, synced_block }) => {
             Kind::Heartbeat(pb::Heartbeat { sent_us, echo_us, held_us, wall_ms, synced_block })
         }
     })
 }
 
-pub(super) fn decode(frame: pb::Frame) -> Result<Inbound, FrameError> {
+pub(super) fn decode(frame: pb::Frame) -> Result<InboundFrame, FrameError> {
     let message = match frame.kind.ok_or(FrameError)? {
         // `Hello` is valid only as the first frame, which the handshake has already consumed.
         Kind::Hello(_) => return Err(FrameError),
-        Kind::Batch(bytes) => return Ok(Inbound::Batch(bytes)),
+        Kind::Batch(bytes) => return Ok(InboundFrame::Batch(bytes)),
         Kind::BatchAck(pb::BatchAck { entries }) => Message::BatchAck { entries },
         Kind::Applied(pb::Applied { incarnation, dots }) => {
             // The list is flat: partition numbers alternate with sequence numbers.
             let pairs = dots.as_chunks::<2>().0.iter();
-            let dots = pairs.map(|[number, seq]| Ok((partition(*number)?, *seq)));
-            Message::Applied(Applied { incarnation, dots: dots.collect::<Result<_, FrameError>>()? })
+            let dots = pairs.map(|[number, seq]| Ok((decode_partition(*number)?, *seq)));
+            Message::Applied(Confirmation { incarnation, dots: dots.collect::<Result<_, FrameError>>()? })
         }
-        Kind::Hashes(pb::Hashes { vectors, digests, differed }) => {
-            Message::Hashes(Hashes { vectors: hash(&vectors)?, digests: hash(&digests)?, differed })
-        }
+        Kind::Hashes(pb::Hashes { vectors, digests, differed }) => Message::Hashes(GossipHashes {
+            vectors: decode_hash(&vectors)?,
+            digests: decode_hash(&digests)?,
+            differed,
+        }),
         Kind::Digests(pb::Digests { digests }) => Message::Digests(decode_digests(&digests)?),
         Kind::Vectors(pb::Vectors { partitions, reply_wanted }) => {
             let vectors = vectors::decode(partitions).map_err(|_| FrameError)?;
             Message::Vectors { vectors, reply_wanted }
         }
         Kind::LogTruncated(pb::LogTruncated { partitions }) => {
-            Message::LogTruncated(all_partitions(partitions)?)
+            Message::LogTruncated(decode_partitions(partitions)?)
         }
         Kind::LayoutVersion(pb::LayoutVersion { version }) => Message::LayoutVersion(version),
         Kind::SyncRequest(pb::SyncRequest { layout_version, partitions }) => {
-            Message::SyncRequest { layout_version, partitions: all_partitions(partitions)? }
+            Message::SyncRequest { layout_version, partitions: decode_partitions(partitions)? }
         }
         Kind::SyncPoint(pb::SyncPoint { layout_version, partitions }) => {
             let vectors = vectors::decode(partitions).map_err(|_| FrameError)?;
@@ -143,38 +152,38 @@ pub(super) fn decode(frame: pb::Frame) -> Result<Inbound, FrameError> {
         }
         Kind::GapsAsked(pb::GapsAsked { gaps }) => Message::GapsAsked(decode_gaps(gaps)?),
         Kind::GapsShared(pb::GapsShared { gaps }) => Message::GapsShared(decode_gaps(gaps)?),
-        Kind::LeaseRequest(pb::LeaseRequest { sent_us, claim, lacking }) => {
-            let lacking = vectors::decode(lacking).map_err(|_| FrameError)?;
-            Message::LeaseRequest(LeaseRequest { sent_us, claim, lacking })
+        Kind::LeaseRequest(pb::LeaseRequest { sent_us, claim: claim_id, lacking: lagging_vectors }) => {
+            let lagging_vectors = vectors::decode(lagging_vectors).map_err(|_| FrameError)?;
+            Message::LeaseRequest(LeaseRequest { sent_us, claim_id, lagging_vectors })
         }
         Kind::LeaseGrant(grant) => Message::LeaseGrant(LeaseGrant {
             requested_us: grant.requested_us,
             cannot_dial: grant.cannot_dial,
             is_granted: grant.is_granted,
-            respected_claim: grant.respected_claim,
-            claim: grant.claim,
+            accepted_claim_id: grant.respected_claim,
+            claim_id: grant.claim,
             layout_version: grant.layout_version,
-            placement: grant.placement,
-            held: vectors::decode(grant.held).map_err(|_| FrameError)?,
+            placement_hash: grant.placement,
+            required_writes: vectors::decode(grant.held).map_err(|_| FrameError)?,
         }),
         Kind::RetireProposal(pb::RetireProposal { round, floors }) => {
             Message::RetireProposal { round, floors: decode_floors(floors)? }
         }
         Kind::RetireVote(pb::RetireVote { round, rejected }) => {
-            Message::RetireVote { round, rejected: all_partitions(rejected)? }
+            Message::RetireVote { round, rejected: decode_partitions(rejected)? }
         }
-        Kind::Retired(pb::Retired { floors }) => Message::Retired(decode_floors(floors)?),
+        Kind::Retired(pb::Retired { floors }) => Message::OriginsRetired(decode_floors(floors)?),
         Kind::Remembered(pb::Remembered { incarnation, synced_block }) => {
-            Message::Remembered(DiskMark { incarnation, synced_block })
+            Message::PreviousDiskMark(DiskWatermark { incarnation, synced_block })
         }
         Kind::Seen(pb::Seen { partitions }) => {
             Message::Seen(vectors::decode(partitions).map_err(|_| FrameError)?)
         }
         Kind::Heartbeat(pb::Heartbeat { sent_us, echo_us, held_us, wall_ms, synced_block }) => {
-            Message::Heartbeat(Beat { sent_us, echo_us, held_us, wall_ms, synced_block })
+            Message::Heartbeat(Heartbeat { sent_us, echo_us, held_us, wall_ms, synced_block })
         }
     };
-    Ok(Inbound::Message(message))
+    Ok(InboundFrame::Message(message))
 }
 
 fn encode_floors(floors: &PartitionFloors) -> Bytes {
@@ -184,27 +193,29 @@ fn encode_floors(floors: &PartitionFloors) -> Bytes {
 
 fn decode_floors(bytes: Bytes) -> Result<PartitionFloors, FrameError> {
     let vectors = vectors::decode(bytes).map_err(|_| FrameError)?;
-    Ok(vectors.iter().map(|(partition, vector)| (*partition, Retired::from_vector(vector))).collect())
+    Ok(vectors.iter().map(|(partition, vector)| (*partition, RetiredOrigins::from_vector(vector))).collect())
 }
 
-fn hash_bytes(hash: u128) -> Bytes {
+fn encode_hash(hash: u128) -> Bytes {
     hash.to_be_bytes().to_vec().into()
 }
 
-fn hash(bytes: &[u8]) -> Result<u128, FrameError> {
+fn decode_hash(bytes: &[u8]) -> Result<u128, FrameError> {
     bytes.try_into().map(u128::from_be_bytes).map_err(|_| FrameError)
 }
 
 fn encode_digests(digests: &PartitionDigests) -> Vec<pb::Digest> {
     let encode = |(partition, digest): (&Partition, &u128)| pb::Digest {
         partition: partition.0.into(),
-        digest: hash_bytes(*digest),
+        digest: encode_hash(*digest),
     };
     digests.iter().map(encode).collect()
 }
 
 fn decode_digests(digests: &[pb::Digest]) -> Result<PartitionDigests, FrameError> {
-    let decode = |told: &pb::Digest| Ok((partition(told.partition.into())?, hash(&told.digest)?));
+    let decode = |encoded: &pb::Digest| {
+        Ok((decode_partition(encoded.partition.into())?, decode_hash(&encoded.digest)?))
+    };
     digests.iter().map(decode).collect()
 }
 
@@ -223,17 +234,17 @@ fn decode_gaps(gaps: Vec<pb::Gap>) -> Result<Vec<Gap>, FrameError> {
     let decode = |pb::Gap { partition: number, replica_id, incarnation, first, last }| {
         let replica = u16::try_from(replica_id).map(ReplicaId).map_err(|_| FrameError)?;
         let origin = Origin { replica, incarnation };
-        let gap = Gap { partition: partition(number.into())?, origin, first, last };
+        let gap = Gap { partition: decode_partition(number.into())?, origin, first, last };
         if 0 < first && first <= last { Ok(gap) } else { Err(FrameError) }
     };
     gaps.into_iter().map(decode).collect()
 }
 
-fn all_partitions(numbers: Vec<u32>) -> Result<Vec<Partition>, FrameError> {
-    numbers.into_iter().map(|number| partition(number.into())).collect()
+fn decode_partitions(numbers: Vec<u32>) -> Result<Vec<Partition>, FrameError> {
+    numbers.into_iter().map(|number| decode_partition(number.into())).collect()
 }
 
-fn partition(number: u64) -> Result<Partition, FrameError> {
+fn decode_partition(number: u64) -> Result<Partition, FrameError> {
     u16::try_from(number).map(Partition).map_err(|_| FrameError)
 }
 
@@ -249,50 +260,56 @@ mod tests {
     fn messages_round_trip() {
         let origin = Origin { replica: ReplicaId(3), incarnation: 4 };
         let vector: VersionVector = crdts::Dot::new(origin, 77).into();
-        let floors: PartitionFloors = [(Partition(5), Retired::from_vector(&vector))].into();
+        let floors: PartitionFloors = [(Partition(5), RetiredOrigins::from_vector(&vector))].into();
         let vectors: PartitionVectors =
             [(Partition(5), vector), (Partition(6), VersionVector::default())].into();
         let messages = [
             Message::BatchAck { entries: 12 },
-            Message::Applied(Applied { incarnation: 2, dots: vec![(Partition(1), 9), (Partition(2), 8)] }),
-            Message::Hashes(Hashes { vectors: u128::MAX - 5, digests: 1, differed: true }),
+            Message::Applied(Confirmation {
+                incarnation: 2,
+                dots: vec![(Partition(1), 9), (Partition(2), 8)],
+            }),
+            Message::Hashes(GossipHashes { vectors: u128::MAX - 5, digests: 1, differed: true }),
             Message::Digests([(Partition(5), 7), (Partition(6), u128::MAX)].into()),
             Message::Vectors { vectors: vectors.clone(), reply_wanted: true },
             Message::LayoutVersion(9),
             Message::RetireProposal { round: 3, floors: floors.clone() },
             Message::RetireVote { round: 3, rejected: vec![Partition(5)] },
-            Message::Retired(floors),
+            Message::OriginsRetired(floors),
             Message::SyncRequest { layout_version: 9, partitions: vec![Partition(3)] },
             Message::SyncPoint { layout_version: 9, vectors: vectors.clone() },
             Message::Seen(vectors),
             Message::LogTruncated(vec![Partition(65_535)]),
             Message::GapsAsked(vec![Gap { partition: Partition(5), origin, first: 1, last: 7 }]),
             Message::GapsShared(Vec::new()),
-            Message::Heartbeat(Beat { sent_us: 1, echo_us: 2, held_us: 3, wall_ms: 4, synced_block: 5 }),
-            Message::Remembered(DiskMark { incarnation: 7, synced_block: 8 }),
+            Message::Heartbeat(Heartbeat { sent_us: 1, echo_us: 2, held_us: 3, wall_ms: 4, synced_block: 5 }),
+            Message::PreviousDiskMark(DiskWatermark { incarnation: 7, synced_block: 8 }),
         ];
         for message in messages {
-            assert_eq!(decode(encode(message.clone())), Ok(Inbound::Message(message)));
+            assert_eq!(decode(encode(message.clone())), Ok(InboundFrame::Message(message)));
         }
     }
 
     #[test]
-    fn frames_that_make_no_sense_are_refused() {
+    fn rejects_malformed_frames() {
         let hashes = pb::Hashes { vectors: vec![1; 15].into(), digests: vec![1; 16].into(), differed: false };
-        assert_eq!(decode(frame(Kind::Hashes(hashes))), Err(FrameError));
+        assert_eq!(decode(untraced_frame(Kind::Hashes(hashes))), Err(FrameError));
         let digests = vec![pb::Digest { partition: 65_536, digest: vec![1; 16].into() }];
-        assert_eq!(decode(frame(Kind::Digests(pb::Digests { digests }))), Err(FrameError));
+        assert_eq!(decode(untraced_frame(Kind::Digests(pb::Digests { digests }))), Err(FrameError));
         let partitions = vec![65_536];
-        assert_eq!(decode(frame(Kind::LogTruncated(pb::LogTruncated { partitions }))), Err(FrameError));
+        assert_eq!(
+            decode(untraced_frame(Kind::LogTruncated(pb::LogTruncated { partitions }))),
+            Err(FrameError)
+        );
         assert_eq!(decode(pb::Frame::default()), Err(FrameError));
         for (first, last) in [(0, 1), (2, 1)] {
             let gaps = vec![pb::Gap { first, last, ..pb::Gap::default() }];
-            assert_eq!(decode(frame(Kind::GapsAsked(pb::GapsAsked { gaps }))), Err(FrameError));
+            assert_eq!(decode(untraced_frame(Kind::GapsAsked(pb::GapsAsked { gaps }))), Err(FrameError));
         }
     }
 
     #[test]
-    fn a_frame_adds_two_bytes_to_a_short_batch() {
-        assert_eq!(frame(Kind::Batch(vec![0; 51].into())).encoded_len(), 53);
+    fn frame_adds_two_bytes_to_short_batch() {
+        assert_eq!(untraced_frame(Kind::Batch(vec![0; 51].into())).encoded_len(), 53);
     }
 }

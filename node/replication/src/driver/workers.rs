@@ -10,62 +10,67 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::Shared;
 use crate::core::Event;
-use crate::fetch::{COMPLETED_KEYS_MAX, Wanted, by_partition, complete, nearest_first};
+use crate::fetch::{
+    FetchScope, PARTIAL_RECORDS_PER_FETCH_MAX, by_partition, complete_partial_records, nearest_first,
+};
 use crate::lapse::lapse_idle;
-use crate::release::compare_records;
+use crate::record_comparison::compare_records;
 
 /// How long to wait without a new partial record before retrying all partial records.
-const PARTIALS_RETRY: Duration = Duration::from_secs(1);
+const PARTIAL_RECORD_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long to collect writes into one batch before the next push, if no request is waiting for them.
-const PUSH_PAUSE: Duration = Duration::from_millis(1);
+const PUSH_BATCHING_DELAY: Duration = Duration::from_millis(1);
 
 impl Shared {
     /// Sends `Event::Tick` to the core at the times that it requests, until shutdown.
-    pub(super) async fn tick(self: Arc<Self>) {
+    pub(super) async fn run_tick_loop(self: Arc<Self>) {
         loop {
             let wake_at = self.state.lock().core.wake_at();
             let wait = wake_at.saturating_sub(self.env.clock.monotonic());
             tokio::select! {
-                () = self.stopping.cancelled() => return,
+                () = self.shutdown_token.cancelled() => return,
                 () = tokio::time::sleep(wait.max(Duration::from_millis(1))) => {}
-                () = self.region.tick_wanted.notified() => continue,
+                () = self.region.tick_rescheduled.notified() => continue,
             }
-            self.handle(Event::Tick);
+            self.handle_event(Event::Tick);
         }
     }
 
     /// Pushes this node's writes to its peers as they are committed, until shutdown.
-    pub(super) async fn push(self: Arc<Self>, mut barriers: mpsc::UnboundedReceiver<oneshot::Sender<()>>) {
-        if self.stopping.run_until_cancelled(self.wait_for_peer(&mut barriers)).await.is_none() {
+    pub(super) async fn run_push_loop(
+        self: Arc<Self>,
+        mut barriers: mpsc::UnboundedReceiver<oneshot::Sender<()>>,
+    ) {
+        if self.shutdown_token.run_until_cancelled(self.wait_for_peer(&mut barriers)).await.is_none() {
             return;
         }
         let mut commits = self.replica.commits();
         // Writes that were committed before this subscription reach the peers through gossip.
-        self.handle(Event::CommitsSkipped);
+        self.handle_event(Event::CommitsSkipped);
         loop {
-            let new = tokio::select! {
+            let committed = tokio::select! {
                 // Poll commits before barriers, so that a barrier completes only when no write is pending.
                 biased;
-                () = self.stopping.cancelled() => return,
-                new = commits.next() => new,
-                Some(passed) = barriers.recv() => {
+                () = self.shutdown_token.cancelled() => return,
+                committed = commits.next() => committed,
+                Some(barrier) = barriers.recv() => {
                     // An error only means that the caller has stopped waiting.
-                    let _ = passed.send(());
+                    let _ = barrier.send(());
                     continue;
                 }
             };
-            if new.skipped {
-                self.handle(Event::CommitsSkipped);
+            if committed.skipped {
+                self.handle_event(Event::CommitsSkipped);
             }
-            self.handle(Event::Committed(new.entries));
+            self.handle_event(Event::Committed(committed.entries));
             // The first write after an idle period is sent immediately. Under load, this pause lets the
             // following writes share a message, because one message costs both nodes as much as many writes
             // do.
             tokio::select! {
                 () = commits.urgent() => {}
-                () = self.region.push_wanted.notified() => {}
-                () = tokio::time::sleep(PUSH_PAUSE) => {}
+                () = self.region.push_requested.notified() => {}
+                () = tokio::time::sleep(PUSH_BATCHING_DELAY) => {}
             }
         }
     }
@@ -75,49 +80,50 @@ impl Shared {
     async fn wait_for_peer(&self, barriers: &mut mpsc::UnboundedReceiver<oneshot::Sender<()>>) {
         let mut membership = self.membership.clone();
         let has_peer = |membership: &Arc<Membership>| {
-            membership.nodes.values().any(|node| node.replica != self.me.replica)
+            membership.nodes.values().any(|node| node.replica != self.local_origin.replica)
         };
         loop {
             tokio::select! {
                 biased;
                 _ = membership.wait_for(has_peer) => return,
-                Some(passed) = barriers.recv() => drop(passed.send(())),
+                Some(barrier) = barriers.recv() => drop(barrier.send(())),
             }
         }
     }
 
     /// Fetches the full state of partial records from other replicas, until shutdown. A record is partial if
     /// this node has only some of its fragments.
-    pub(super) async fn complete_partials(self: Arc<Self>) {
+    pub(super) async fn run_partial_record_repair(self: Arc<Self>) {
         let mut partials = self.replica.partial_keys();
         loop {
             let keys = tokio::select! {
-                () = self.stopping.cancelled() => return,
+                () = self.shutdown_token.cancelled() => return,
                 keys = partials.next() => keys,
                 // Retry the records that no replica could complete so far, and those from before the last
                 // restart.
-                () = tokio::time::sleep(PARTIALS_RETRY) => self.partials(),
+                () = tokio::time::sleep(PARTIAL_RECORD_RETRY_INTERVAL) => self.list_partial_keys(),
             };
             for (partition, keys) in by_partition(&self.membership, keys) {
-                for keys in keys.chunks(COMPLETED_KEYS_MAX) {
-                    self.complete(partition, keys.to_vec()).await;
+                for keys in keys.chunks(PARTIAL_RECORDS_PER_FETCH_MAX) {
+                    self.fetch_missing_records(partition, keys.to_vec()).await;
                 }
             }
         }
     }
 
     /// Expires the idle sessions that this node is responsible for, until shutdown.
-    pub(super) async fn lapse(self: Arc<Self>) {
-        let mut idle = self.replica.idle_keys();
+    pub(super) async fn run_idle_expiry(self: Arc<Self>) {
+        let mut idle_keys = self.replica.idle_keys();
         loop {
             let keys = tokio::select! {
-                () = self.stopping.cancelled() => return,
-                keys = idle.next() => keys,
+                () = self.shutdown_token.cancelled() => return,
+                keys = idle_keys.next() => keys,
             };
-            let (me, timeout) = (self.me.replica, Duration::from_millis(self.config.fetch_timeout_ms));
+            let me = self.local_origin.replica;
+            let timeout = Duration::from_millis(self.config.fetch_timeout_ms);
             let fetch_heads = |replica, keys: Vec<Key>| {
                 let shared = &self;
-                async move { shared.fetch_from(replica, &keys, Wanted::Head).await.ok() }
+                async move { shared.fetch_from(replica, &keys, FetchScope::Head).await.ok() }
             };
             lapse_idle(&*self.replica, &self.membership, me, keys, timeout, fetch_heads).await;
         }
@@ -128,41 +134,44 @@ impl Shared {
     pub(super) async fn compare_records(self: Arc<Self>, partitions: Vec<Partition>) {
         let fetch_states = |replica, keys: Vec<Key>| {
             let shared = &self;
-            async move { shared.fetch_from(replica, &keys, Wanted::State).await.ok() }
+            async move { shared.fetch_from(replica, &keys, FetchScope::State).await.ok() }
         };
-        let (replica, me) = (&*self.replica, self.me.replica);
+        let replica = &*self.replica;
+        let me = self.local_origin.replica;
         let compared = compare_records(replica, &self.membership, me, partitions, fetch_states).await;
-        self.handle(Event::RecordsCompared(compared));
+        self.handle_event(Event::RecordsCompared(compared));
     }
 
-    fn partials(&self) -> Vec<Key> {
-        let count = self.membership.borrow().layout.partitions.len();
-        let partitions = (0..count).filter_map(|number| u16::try_from(number).ok());
-        partitions.flat_map(|number| self.replica.partials(Partition(number), COMPLETED_KEYS_MAX)).collect()
+    fn list_partial_keys(&self) -> Vec<Key> {
+        let partition_count = self.membership.borrow().layout.partitions.len();
+        let partitions = (0..partition_count).filter_map(|number| u16::try_from(number).ok());
+        partitions
+            .flat_map(|number| self.replica.partials(Partition(number), PARTIAL_RECORDS_PER_FETCH_MAX))
+            .collect()
     }
 
     /// Fetches the `missing` records from the linked replicas, nearest first, until all are complete. Returns
     /// the keys that are still missing, and the replicas that responded.
-    pub(super) async fn complete(
+    pub(super) async fn fetch_missing_records(
         &self,
         partition: Partition,
         missing: Vec<Key>,
     ) -> (Vec<Key>, Vec<ReplicaId>) {
-        let connected = self.connected();
-        let mut replicas = nearest_first(&self.membership(), self.me.replica, partition);
+        let connected = self.linked_peers();
+        let mut replicas = nearest_first(&self.membership(), self.local_origin.replica, partition);
         replicas.retain(|replica| connected.contains(replica));
         let fetch_from = |replica, keys: Vec<Key>| async move {
-            let fetched = self.fetch_from(replica, &keys, Wanted::State).await;
+            let fetched = self.fetch_from(replica, &keys, FetchScope::State).await;
             fetched
                 .inspect_err(
                     |error| sojourn_base::debug!(peer = %replica, %error, "cannot fetch full records"),
                 )
                 .ok()
         };
-        complete(&*self.replica, partition, missing, replicas, fetch_from).await
+        complete_partial_records(&*self.replica, partition, missing, replicas, fetch_from).await
     }
 
-    pub(crate) fn partition(&self, key: Key) -> Partition {
+    pub(crate) fn partition_of(&self, key: Key) -> Partition {
         key.partition(self.membership.borrow().layout.partition_count)
     }
 }

@@ -1,8 +1,8 @@
 //! Fetches individual records from other replicas, and serves such requests from peers.
 
-mod complete;
-mod gather;
 mod order;
+mod partial_records;
+mod quorum_read;
 
 use std::time::Duration;
 
@@ -11,12 +11,20 @@ use futures::stream::{FuturesUnordered, StreamExt};
 use sojourn_membership::MembershipWatch;
 use sojourn_model::session::{Key, Partition, ReplicaId, VersionVector};
 use sojourn_proto::replication::v1 as pb;
-use sojourn_storage::engine::Covered;
+use sojourn_storage::engine::WriteCoverage;
 use tonic::Status;
 
-pub use complete::{COMPLETED_KEYS_MAX, complete};
-pub use gather::{ReadShortfall, gather};
 pub use order::{by_partition, nearest_first};
+pub use partial_records::{PARTIAL_RECORDS_PER_FETCH_MAX, complete_partial_records};
+pub use quorum_read::{ReadShortfall, read_from_quorum};
+
+// Former names of the items above.
+#[allow(deprecated, reason = "released paths keep working")]
+#[doc(hidden)]
+pub use {
+    self::partial_records::{COMPLETED_KEYS_MAX, complete},
+    self::quorum_read::gather,
+};
 
 use super::Consistency;
 use super::driver::{Replication, Shared};
@@ -24,11 +32,11 @@ use super::replica::{FullState, Replica, ReplicaError};
 use super::vectors;
 
 /// The maximum number of keys in one fetch request.
-pub(super) const KEYS_MAX: usize = 256;
+pub(super) const FETCH_KEYS_MAX: usize = 256;
 
 /// The part of each record that a fetch requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Wanted {
+pub enum FetchScope {
     /// The record's full state, including its content.
     State,
     /// The record's header: everything except its content. A partial record can also supply this.
@@ -37,7 +45,7 @@ pub enum Wanted {
 
 /// One replica's response for one requested record.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Fetched {
+pub struct PeerRecord {
     /// The replica that responded.
     pub replica: ReplicaId,
     /// The encoded full state or header, or `None` if the replica did not return the record.
@@ -52,12 +60,12 @@ pub struct Fetched {
     pub held_in_part: bool,
 }
 
-impl Fetched {
+impl PeerRecord {
     /// Returns the record's state and the writes that it covers, ready for merging. Returns `None` if the
     /// replica did not return the record.
     #[must_use]
-    pub fn into_state(self) -> Option<(Bytes, Covered)> {
-        Some((self.state?, Covered::EachRecord { whole: self.vector, seen: self.seen }))
+    pub fn into_state(self) -> Option<(Bytes, WriteCoverage)> {
+        Some((self.state?, WriteCoverage::EachRecord { whole: self.vector, seen: self.seen }))
     }
 }
 
@@ -107,24 +115,26 @@ impl Replication {
         key: Key,
         level: Consistency,
         timeout: Duration,
-    ) -> Result<Vec<Fetched>, ReadShortfall> {
-        let (shared, me) = (&self.shared, self.shared.me.replica);
-        let partition = shared.partition(key);
+    ) -> Result<Vec<PeerRecord>, ReadShortfall> {
+        let shared = &self.shared;
+        let me = self.shared.local_origin.replica;
+        let partition = shared.partition_of(key);
         let fetch_from = |replica| shared.fetch_state(replica, key);
-        gather(shared.membership.clone(), me, partition, level, timeout, fetch_from).await
+        read_from_quorum(shared.membership.clone(), me, partition, level, timeout, fetch_from).await
     }
 
     /// Fetches a record from every other replica of its partition, in all regions. The result is `None` for
     /// each replica that fails or does not respond in time.
-    pub async fn fetch_each(&self, key: Key) -> Vec<(ReplicaId, Option<Fetched>)> {
-        let (shared, me) = (&self.shared, self.shared.me.replica);
-        let replicas = nearest_first(&shared.membership.borrow(), me, shared.partition(key));
-        let ask = |replica| async move {
-            let answer = shared.fetch_from(replica, &[key], Wanted::State).await.ok();
-            (replica, answer.and_then(|(_, mut fetched)| fetched.pop()))
+    pub async fn fetch_each(&self, key: Key) -> Vec<(ReplicaId, Option<PeerRecord>)> {
+        let shared = &self.shared;
+        let me = self.shared.local_origin.replica;
+        let replicas = nearest_first(&shared.membership.borrow(), me, shared.partition_of(key));
+        let fetch_one = |replica| async move {
+            let response = shared.fetch_from(replica, &[key], FetchScope::State).await.ok();
+            (replica, response.and_then(|(_, mut fetched)| fetched.pop()))
         };
-        let asked = replicas.into_iter().filter(|replica| *replica != me).map(ask);
-        asked.collect::<FuturesUnordered<_>>().collect().await
+        let requests = replicas.into_iter().filter(|replica| *replica != me).map(fetch_one);
+        requests.collect::<FuturesUnordered<_>>().collect().await
     }
 }
 
@@ -135,19 +145,19 @@ impl Shared {
         &self,
         from: ReplicaId,
         keys: &[Key],
-        wanted: Wanted,
-    ) -> Result<(u64, Vec<Fetched>), FetchError> {
+        scope: FetchScope,
+    ) -> Result<(u64, Vec<PeerRecord>), FetchError> {
         let node = self.member(from).ok_or(FetchError::Unknown(from))?;
         let request = pb::FetchRequest {
             caller: Some(self.caller()),
             keys: keys.iter().map(|key| Bytes::copy_from_slice(&key.0)).collect(),
-            heads: wanted == Wanted::Head,
+            heads: scope == FetchScope::Head,
         };
         let timeout_ms = self.config.fetch_timeout_ms;
         let mut client = self.client(&node);
-        let answer = tokio::time::timeout(Duration::from_millis(timeout_ms), client.fetch(request));
-        let answer = answer.await.map_err(|_| FetchError::Slow(timeout_ms))??.into_inner();
-        read_answer(from, keys, answer, |key| self.partition(key))
+        let response = tokio::time::timeout(Duration::from_millis(timeout_ms), client.fetch(request));
+        let response = response.await.map_err(|_| FetchError::Slow(timeout_ms))??.into_inner();
+        decode_fetch_response(from, keys, response, |key| self.partition_of(key))
     }
 }
 
@@ -156,13 +166,13 @@ impl Shared {
 ///
 /// # Errors
 /// The response is malformed.
-pub fn read_answer(
+pub fn decode_fetch_response(
     from: ReplicaId,
     keys: &[Key],
-    answer: pb::FetchResponse,
+    response: pb::FetchResponse,
     partition_of: impl Fn(Key) -> Partition,
-) -> Result<(u64, Vec<Fetched>), FetchError> {
-    let pb::FetchResponse { records, layout_version } = answer;
+) -> Result<(u64, Vec<PeerRecord>), FetchError> {
+    let pb::FetchResponse { records, layout_version } = response;
     if records.len() != keys.len() {
         return Err(FetchError::Malformed);
     }
@@ -173,9 +183,10 @@ pub fn read_answer(
         // The sender omits `seen` when it equals `vector`.
         let seen = if record.seen.is_empty() { vector.clone() } else { decode(record.seen)? };
         let state = (!record.state.is_empty()).then_some(record.state);
-        Ok(Fetched { replica: from, state, vector, seen, held_in_part: record.held_in_part })
+        Ok(PeerRecord { replica: from, state, vector, seen, held_in_part: record.held_in_part })
     };
-    let fetched: Vec<Fetched> = keys.iter().zip(records).map(fetched).collect::<Result<_, FetchError>>()?;
+    let fetched: Vec<PeerRecord> =
+        keys.iter().zip(records).map(fetched).collect::<Result<_, FetchError>>()?;
     Ok((layout_version, fetched))
 }
 
@@ -184,40 +195,71 @@ pub fn read_answer(
 ///
 /// # Errors
 /// The engine cannot read a record, or the requested headers exceed `bytes_max`.
-pub async fn answer(
+pub async fn serve_fetch_request(
     replica: &dyn Replica,
     membership: &MembershipWatch,
     keys: Vec<Key>,
-    wanted: Wanted,
+    scope: FetchScope,
     bytes_max: usize,
 ) -> Result<pb::FetchResponse, ReplicaError> {
     let partition_count = membership.borrow().layout.partition_count;
     let mut records = Vec::with_capacity(keys.len());
-    let mut left = bytes_max;
+    let mut bytes_left = bytes_max;
     for key in keys {
-        let FullState { state, vector, seen, mut held_in_part } = match wanted {
-            Wanted::State => replica.read(key).await?,
-            Wanted::Head => FullState { state: replica.head(key).await?, ..FullState::default() },
+        let FullState { state, vector, seen, mut held_in_part } = match scope {
+            FetchScope::State => replica.read(key).await?,
+            FetchScope::Head => FullState { state: replica.head(key).await?, ..FullState::default() },
         };
         let state = match state {
-            Some(state) if state.len() <= left => state,
+            Some(state) if state.len() <= bytes_left => state,
             // Fail instead of omitting a header, because the requester would conclude that the record does
             // not exist.
-            Some(_) if wanted == Wanted::Head => {
+            Some(_) if scope == FetchScope::Head => {
                 return Err(ReplicaError(
                     "the requested record headers exceed the response size limit".into(),
                 ));
             }
-            left_out => {
-                held_in_part |= left_out.is_some();
+            omitted => {
+                held_in_part |= omitted.is_some();
                 Bytes::new()
             }
         };
-        left -= state.len();
+        bytes_left -= state.len();
         let encode = |vector| vectors::encode_one(key.partition(partition_count), vector).into();
         let seen = if seen == vector { Bytes::new() } else { encode(&seen) };
         records.push(pb::FetchedRecord { state, vector: encode(&vector), seen, held_in_part });
     }
     let layout_version = membership.borrow().layout.newest_version();
     Ok(pb::FetchResponse { records, layout_version })
+}
+
+#[deprecated(note = "renamed to `FetchScope`")]
+#[doc(hidden)]
+pub type Wanted = FetchScope;
+
+#[deprecated(note = "renamed to `PeerRecord`")]
+#[doc(hidden)]
+pub type Fetched = PeerRecord;
+
+#[deprecated(note = "renamed to `decode_fetch_response`")]
+#[doc(hidden)]
+pub fn read_answer(
+    from: ReplicaId,
+    keys: &[Key],
+    response: pb::FetchResponse,
+    partition_of: impl Fn(Key) -> Partition,
+) -> Result<(u64, Vec<PeerRecord>), FetchError> {
+    decode_fetch_response(from, keys, response, partition_of)
+}
+
+#[deprecated(note = "renamed to `serve_fetch_request`")]
+#[doc(hidden)]
+pub async fn answer(
+    replica: &dyn Replica,
+    membership: &MembershipWatch,
+    keys: Vec<Key>,
+    scope: FetchScope,
+    bytes_max: usize,
+) -> Result<pb::FetchResponse, ReplicaError> {
+    serve_fetch_request(replica, membership, keys, scope, bytes_max).await
 }

@@ -19,9 +19,9 @@ pub fn by_partition(membership: &MembershipWatch, keys: Vec<Key>) -> BTreeMap<Pa
 /// Returns the replicas that serve a partition, starting with those in this node's region.
 #[must_use]
 pub fn nearest_first(membership: &Membership, me: ReplicaId, partition: Partition) -> Vec<ReplicaId> {
-    let here = membership.nodes.get(&me).map(|node| &node.region);
+    let local_region = membership.nodes.get(&me).map(|node| &node.region);
     let Some(regions) = membership.layout.read_replicas(partition) else { return Vec::new() };
-    let near = regions.iter().filter(|(region, _)| Some(*region) == here);
-    let far = regions.iter().filter(|(region, _)| Some(*region) != here);
+    let near = regions.iter().filter(|(region, _)| Some(*region) == local_region);
+    let far = regions.iter().filter(|(region, _)| Some(*region) != local_region);
     near.chain(far).flat_map(|(_, replicas)| replicas).copied().collect()
 }

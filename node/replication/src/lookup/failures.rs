@@ -1,22 +1,22 @@
 //! Converts an unsuccessful lookup to the failure that a client receives.
 
-use sojourn_base::status::{Failure, Reason, UNASKED_REGIONS};
+use sojourn_base::status::{Failure, Reason, UNREACHABLE_REGIONS_KEY};
 
-use super::Unknown;
+use super::LookupMiss;
 
-impl From<Unknown> for Failure {
-    fn from(unknown: Unknown) -> Self {
+impl From<LookupMiss> for Failure {
+    fn from(unknown: LookupMiss) -> Self {
         match unknown {
-            Unknown::Everywhere => Self::not_found(),
-            Unknown::Unasked(regions) => {
+            LookupMiss::Everywhere => Self::not_found(),
+            LookupMiss::Unasked(regions) => {
                 let message = format!(
                     "no live session with this ID was found, but it may exist in regions that could not be \
                      queried: {}",
                     regions.join(", ")
                 );
-                Self::new(Reason::NotYet, message).with(UNASKED_REGIONS, regions.join(","))
+                Self::new(Reason::NotYet, message).with(UNREACHABLE_REGIONS_KEY, regions.join(","))
             }
-            Unknown::TooMany => {
+            LookupMiss::TooMany => {
                 let message = "no live session with this ID was found locally, and lookups on other replicas \
                     are being rate limited (api.lookups_per_second_max)";
                 Self::new(Reason::NotYet, message)

@@ -5,46 +5,46 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
-use super::Id;
+use super::LookupKey;
 
 /// How long an ID that no region knows stays in the negative cache.
-const REMEMBERED: Duration = Duration::from_secs(1);
+const NEGATIVE_CACHE_TTL: Duration = Duration::from_secs(1);
 
 /// The maximum number of IDs in the negative cache, at about 100 bytes each.
-const REMEMBERED_MAX: usize = 8_192;
+const NEGATIVE_CACHE_ENTRIES_MAX: usize = 8_192;
 
 /// A short-lived cache of the session IDs that no region knew at their last lookup.
 #[derive(Debug, Default)]
-pub(super) struct Remembered {
-    ids: BTreeSet<Id>,
+pub(super) struct NegativeCache {
+    ids: BTreeSet<LookupKey>,
     /// The cached IDs with their expiry times, oldest first.
-    until: VecDeque<(Duration, Id)>,
+    expiry_queue: VecDeque<(Duration, LookupKey)>,
 }
 
-impl Remembered {
-    pub(super) fn add(&mut self, id: Id, now: Duration) {
-        self.forget_old(now);
+impl NegativeCache {
+    pub(super) fn insert(&mut self, id: LookupKey, now: Duration) {
+        self.evict_expired(now);
         if self.ids.insert(id) {
-            self.until.push_back((now + REMEMBERED, id));
+            self.expiry_queue.push_back((now + NEGATIVE_CACHE_TTL, id));
         }
-        if self.until.len() > REMEMBERED_MAX {
-            self.forget_oldest();
+        if self.expiry_queue.len() > NEGATIVE_CACHE_ENTRIES_MAX {
+            self.evict_oldest();
         }
     }
 
-    pub(super) fn has(&mut self, id: &Id, now: Duration) -> bool {
-        self.forget_old(now);
+    pub(super) fn contains(&mut self, id: &LookupKey, now: Duration) -> bool {
+        self.evict_expired(now);
         self.ids.contains(id)
     }
 
-    fn forget_old(&mut self, now: Duration) {
-        while self.until.front().is_some_and(|(until, _)| *until <= now) {
-            self.forget_oldest();
+    fn evict_expired(&mut self, now: Duration) {
+        while self.expiry_queue.front().is_some_and(|(until, _)| *until <= now) {
+            self.evict_oldest();
         }
     }
 
-    fn forget_oldest(&mut self) {
-        if let Some((_, id)) = self.until.pop_front() {
+    fn evict_oldest(&mut self) {
+        if let Some((_, id)) = self.expiry_queue.pop_front() {
             self.ids.remove(&id);
         }
     }
@@ -56,26 +56,34 @@ mod tests {
 
     use super::*;
 
-    fn id(number: usize) -> Id {
+    fn lookup_key(number: usize) -> LookupKey {
         let mut key = Key([0; 16]);
         key.0[..8].copy_from_slice(&number.to_be_bytes());
         (key, SecretHash::FIRST)
     }
 
     #[test]
-    fn what_is_unknown_is_remembered_for_a_moment_each_id_by_itself() {
-        let (mut remembered, now) = (Remembered::default(), Duration::from_secs(9));
-        remembered.add(id(1), now);
-        assert!(remembered.has(&id(1), now) && !remembered.has(&id(2), now));
-        assert!(!remembered.has(&(id(1).0, SecretHash([1; 16])), now), "a rotation may have come since");
-        assert!(!remembered.has(&id(1), now + REMEMBERED));
+    fn caches_misses_per_id_until_ttl_expires() {
+        let mut cache = NegativeCache::default();
+        let now = Duration::from_secs(9);
+        cache.insert(lookup_key(1), now);
+        assert!(cache.contains(&lookup_key(1), now) && !cache.contains(&lookup_key(2), now));
+        assert!(
+            !cache.contains(&(lookup_key(1).0, SecretHash([1; 16])), now),
+            "a rotation may have come since"
+        );
+        assert!(!cache.contains(&lookup_key(1), now + NEGATIVE_CACHE_TTL));
     }
 
     #[test]
-    fn the_memory_is_bounded() {
-        let mut remembered = Remembered::default();
-        (0..2 * REMEMBERED_MAX).for_each(|number| remembered.add(id(number), Duration::ZERO));
-        assert_eq!((remembered.ids.len(), remembered.until.len()), (REMEMBERED_MAX, REMEMBERED_MAX));
-        assert!(!remembered.has(&id(0), Duration::ZERO));
+    fn negative_cache_size_is_bounded() {
+        let mut cache = NegativeCache::default();
+        (0..2 * NEGATIVE_CACHE_ENTRIES_MAX)
+            .for_each(|number| cache.insert(lookup_key(number), Duration::ZERO));
+        assert_eq!(
+            (cache.ids.len(), cache.expiry_queue.len()),
+            (NEGATIVE_CACHE_ENTRIES_MAX, NEGATIVE_CACHE_ENTRIES_MAX)
+        );
+        assert!(!cache.contains(&lookup_key(0), Duration::ZERO));
     }
 }

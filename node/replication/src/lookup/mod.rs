@@ -8,11 +8,11 @@
 //! the same ID share one lookup, and misses are cached briefly. The number and rate of lookups are also
 //! limited, and a request beyond those limits is asked to retry.
 
-mod doubt;
 mod failures;
 mod limits;
 mod peers;
 mod poll;
+mod stale_denial;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::future::Future;
@@ -26,27 +26,35 @@ use sojourn_membership::MembershipWatch;
 use sojourn_model::session::{Key, Partition, ReplicaId, SecretHash};
 use tokio::sync::watch;
 
-pub use doubt::{Doubt, doubt};
 pub use peers::Peers;
-pub use poll::{Poll, Unknown};
+pub use poll::{LookupMiss, ReplicaPoll};
+pub use stale_denial::{PossiblyStaleDenial, check_denial_staleness};
 
-use self::limits::Remembered;
-use super::fetch::{Fetched, KEYS_MAX};
-use super::reach::SILENCE_MAX;
+// Former names of the items above.
+#[allow(deprecated, reason = "released paths keep working")]
+#[doc(hidden)]
+pub use {
+    self::poll::{Poll, Unknown},
+    self::stale_denial::{Doubt, doubt},
+};
+
+use self::limits::NegativeCache;
+use super::fetch::{FETCH_KEYS_MAX, PeerRecord};
+use super::reachability::UNRESPONSIVE_WAIT_MAX;
 use super::replica::Replica;
 
 /// A session key and the hash of the secret that the client presented. Lookups are shared and cached by both
 /// values, because an earlier lookup may predate the rotation that created the secret.
-type Id = (Key, SecretHash);
+type LookupKey = (Key, SecretHash);
 
 /// The maximum number of concurrent lookups.
-const UNDER_WAY_MAX: usize = 4_096;
+const LOOKUPS_IN_FLIGHT_MAX: usize = 4_096;
 
 /// After an idle period, this many seconds of the lookup rate may start in one burst.
 const BURST_S: u64 = 1;
 
 /// The maximum number of concurrent lookup requests to one replica.
-const QUESTIONS_MAX: usize = 8;
+const REQUESTS_PER_REPLICA_MAX: usize = 8;
 
 /// Runs, deduplicates and rate-limits this node's session lookups on other replicas.
 pub struct Lookups {
@@ -54,36 +62,36 @@ pub struct Lookups {
     peers: Arc<dyn Peers>,
     membership: MembershipWatch,
     env: Environment,
-    state: Mutex<State>,
+    state: Mutex<LookupsState>,
 }
 
-struct State {
-    under_way: BTreeMap<Id, Arc<Lookup>>,
-    remembered: Remembered,
+struct LookupsState {
+    in_flight: BTreeMap<LookupKey, Arc<Lookup>>,
+    negative_cache: NegativeCache,
     rate_limiter: RateLimiter,
     per_second_max: u32,
-    lanes: BTreeMap<ReplicaId, Lane>,
+    replica_queues: BTreeMap<ReplicaId, ReplicaQueue>,
 }
 
 /// The lookups that are waiting to be sent to one replica, and the number of tasks that send them.
 #[derive(Default)]
-struct Lane {
-    waiting: VecDeque<Arc<Lookup>>,
-    questions: usize,
+struct ReplicaQueue {
+    queued_lookups: VecDeque<Arc<Lookup>>,
+    worker_count: usize,
 }
 
 /// The lookup of one session ID, shared by all requests that present that ID.
 struct Lookup {
-    id: Id,
+    id: LookupKey,
     partition: Partition,
-    progress: watch::Sender<Progress>,
+    progress: watch::Sender<LookupProgress>,
 }
 
 #[derive(Default)]
-struct Progress {
-    poll: Poll,
+struct LookupProgress {
+    responses: ReplicaPoll,
     /// The number of responses that contained a record and were merged successfully.
-    merged: usize,
+    merged_count: usize,
 }
 
 impl Lookups {
@@ -96,12 +104,12 @@ impl Lookups {
         env: Environment,
         per_second_max: u32,
     ) -> Arc<Self> {
-        let state = State {
-            under_way: BTreeMap::new(),
-            remembered: Remembered::default(),
+        let state = LookupsState {
+            in_flight: BTreeMap::new(),
+            negative_cache: NegativeCache::default(),
             rate_limiter: RateLimiter::default(),
             per_second_max,
-            lanes: BTreeMap::new(),
+            replica_queues: BTreeMap::new(),
         };
         Arc::new(Self { replica, peers, membership, env, state: Mutex::new(state) })
     }
@@ -114,30 +122,31 @@ impl Lookups {
     /// # Errors
     /// The reason for the miss, if the lookup limits are exceeded, or if the ID is still denied after all
     /// replicas have responded or `timeout` has elapsed.
-    pub async fn ask<Judged: Future<Output = Option<Doubt>>>(
+    pub async fn verify_denial<Judged: Future<Output = Option<PossiblyStaleDenial>>>(
         self: &Arc<Self>,
-        id: Id,
+        id: LookupKey,
         timeout: Duration,
-        doubt: impl Fn() -> Judged,
-    ) -> Result<(), Unknown> {
+        check_denial: impl Fn() -> Judged,
+    ) -> Result<(), LookupMiss> {
         if sojourn_model::injected_bug!(DenialIsNotAsked) {
-            return Err(Unknown::Everywhere);
+            return Err(LookupMiss::Everywhere);
         }
-        let Some(mut last) = doubt().await else { return Ok(()) };
-        let (partition, nobody) = self.poll(id.0, |_| false);
+        let Some(mut denial) = check_denial().await else { return Ok(()) };
+        let (partition, empty_poll) = self.new_poll(id.0, |_| false);
         // An idle session needs no lookup if this node is known to have every region's writes up to the
         // expiry.
-        if last.idle_from_ms.is_some()
-            && self.but_for_heard(nobody.unasked(), partition, last) == Unknown::Everywhere
+        if denial.idle_from_ms.is_some()
+            && self.exclude_fresh_regions(empty_poll.outcome_without_queries(), partition, denial)
+                == LookupMiss::Everywhere
         {
-            return Err(Unknown::Everywhere);
+            return Err(LookupMiss::Everywhere);
         }
-        let lookup = self.begin(id)?;
-        let outcome = lookup.follow(timeout, &mut last, doubt).await;
-        let outcome = outcome.map_err(|unknown| self.but_for_heard(unknown, partition, last));
+        let lookup = self.join_or_start_limited(id)?;
+        let outcome = lookup.wait_until_resolved(timeout, &mut denial, check_denial).await;
+        let outcome = outcome.map_err(|unknown| self.exclude_fresh_regions(unknown, partition, denial));
         // Cache only a definite miss. A region that did not respond may still have the session.
-        if outcome == Err(Unknown::Everywhere) {
-            self.state.lock().remembered.add(id, self.env.clock.monotonic());
+        if outcome == Err(LookupMiss::Everywhere) {
+            self.state.lock().negative_cache.insert(id, self.env.clock.monotonic());
         }
         outcome
     }
@@ -145,147 +154,158 @@ impl Lookups {
     /// Queries all other replicas for a record that this node stores only partially, and merges their
     /// responses. Returns as soon as the record is complete, all replicas have responded, or `timeout` has
     /// elapsed.
-    pub async fn complete<Judged: Future<Output = bool>>(
+    pub async fn complete_partial_record<Judged: Future<Output = bool>>(
         self: &Arc<Self>,
-        id: Id,
+        id: LookupKey,
         timeout: Duration,
         is_partial: impl Fn() -> Judged,
     ) {
-        let is_partial = || async { is_partial().await.then(Doubt::default) };
+        let is_partial = || async { is_partial().await.then(PossiblyStaleDenial::default) };
         // Ignore the outcome, because the caller checks for itself whether the record is now complete.
-        let _ = self.look_for(id, false).follow(timeout, &mut Doubt::default(), is_partial).await;
+        let _ = self
+            .join_or_start(id, false)
+            .wait_until_resolved(timeout, &mut PossiblyStaleDenial::default(), is_partial)
+            .await;
     }
 
     /// Returns the outcome for a locally unknown ID if no lookup would be run: the miss is cached, or the
     /// lookup limits are exceeded.
     #[must_use]
-    pub fn known(&self, id: &Id) -> Option<Unknown> {
-        self.state.lock().under_way(id, self.env.clock.monotonic()).err()
+    pub fn immediate_miss(&self, id: &LookupKey) -> Option<LookupMiss> {
+        self.state.lock().find_or_admit(id, self.env.clock.monotonic()).err()
     }
 
     /// Joins the in-flight lookup for an ID, or starts a new one. The ID may be forged, so the negative cache
     /// and the lookup limits apply.
-    fn begin(self: &Arc<Self>, id: Id) -> Result<Arc<Lookup>, Unknown> {
-        let earlier = self.state.lock().under_way(&id, self.env.clock.monotonic())?;
-        Ok(earlier.unwrap_or_else(|| self.look_for(id, true)))
+    fn join_or_start_limited(self: &Arc<Self>, id: LookupKey) -> Result<Arc<Lookup>, LookupMiss> {
+        let existing = self.state.lock().find_or_admit(&id, self.env.clock.monotonic())?;
+        Ok(existing.unwrap_or_else(|| self.join_or_start(id, true)))
     }
 
     /// Joins or starts a lookup without checking the limits. With `is_rate_limited`, a new lookup counts
     /// against the rate limit. Partial records need no limit, because their number is bounded by the real
     /// records.
-    fn look_for(self: &Arc<Self>, id: Id, is_paced: bool) -> Arc<Lookup> {
+    fn join_or_start(self: &Arc<Self>, id: LookupKey, is_rate_limited: bool) -> Arc<Lookup> {
         let reachable = self.peers.round_trips();
-        let (partition, poll) = self.poll(id.0, |replica| reachable.contains_key(&replica));
-        let asked: Vec<ReplicaId> = poll.waiting().collect();
-        let progress = watch::Sender::new(Progress { poll, merged: 0 });
+        let (partition, responses) = self.new_poll(id.0, |replica| reachable.contains_key(&replica));
+        let replicas_to_query: Vec<ReplicaId> = responses.pending_replicas().collect();
+        let progress = watch::Sender::new(LookupProgress { responses, merged_count: 0 });
         let lookup = Arc::new(Lookup { id, partition, progress });
-        if asked.is_empty() {
+        if replicas_to_query.is_empty() {
             return lookup;
         }
         let mut state = self.state.lock();
         // Check under the lock, because a concurrent request may have started the same lookup in the
         // meantime.
-        if let Some(earlier) = state.under_way.get(&id) {
-            return earlier.clone();
+        if let Some(existing) = state.in_flight.get(&id) {
+            return existing.clone();
         }
-        if is_paced {
+        if is_rate_limited {
             state.rate_limiter.debit(self.env.clock.monotonic(), state.per_second_max, 1);
         }
-        state.under_way.insert(id, lookup.clone());
-        for replica in asked {
-            let lane = state.lanes.entry(replica).or_default();
-            lane.waiting.push_back(lookup.clone());
+        state.in_flight.insert(id, lookup.clone());
+        for replica in replicas_to_query {
+            let queue = state.replica_queues.entry(replica).or_default();
+            queue.queued_lookups.push_back(lookup.clone());
             // At the limit, the running workers pick up the lookup with their next batch.
-            if lane.questions < QUESTIONS_MAX {
-                lane.questions += 1;
-                self.env.spawn.spawn("replication.lookup", Box::pin(self.clone().question(replica)));
+            if queue.worker_count < REQUESTS_PER_REPLICA_MAX {
+                queue.worker_count += 1;
+                self.env.spawn.spawn("replication.lookup", Box::pin(self.clone().run_query_worker(replica)));
             }
         }
         lookup
     }
 
     /// Returns the key's partition, and a new poll of that partition's replicas.
-    fn poll(&self, key: Key, is_reachable: impl Fn(ReplicaId) -> bool) -> (Partition, Poll) {
+    fn new_poll(&self, key: Key, is_reachable: impl Fn(ReplicaId) -> bool) -> (Partition, ReplicaPoll) {
         let layout = self.membership.borrow().layout.clone();
         let partition = key.partition(layout.partition_count);
-        (partition, Poll::new(&layout, partition, self.replica.origin().replica, is_reachable))
+        (partition, ReplicaPoll::new(&layout, partition, self.replica.origin().replica, is_reachable))
     }
 
     /// Removes from `miss` the regions that cannot have extended an idle session.
     ///
     /// A session cannot be touched after its idle deadline. If this node has all of a region's writes up to a
     /// later time, that region need not be queried.
-    fn but_for_heard(&self, unknown: Unknown, partition: Partition, doubt: Doubt) -> Unknown {
-        let Some(idle_from_ms) = doubt.idle_from_ms else { return unknown };
-        let (heard, now) = (self.peers.fresh_as_of(partition), self.env.clock.now());
+    fn exclude_fresh_regions(
+        &self,
+        miss: LookupMiss,
+        partition: Partition,
+        denial: PossiblyStaleDenial,
+    ) -> LookupMiss {
+        let Some(idle_from_ms) = denial.idle_from_ms else { return miss };
+        let fresh_times = self.peers.fresh_as_of(partition);
+        let now = self.env.clock.now();
         // Allow for skew twice: both the local clock and the clock of the node that accepted a touch may be
         // off.
-        let over_ms = idle_from_ms.saturating_add(2 * self.replica.clock_bounds().offset_max_ms);
-        unknown.but_for(|region| {
-            heard.get(region).copied().flatten().is_some_and(|as_of| {
+        let latest_touch_ms = idle_from_ms.saturating_add(2 * self.replica.clock_bounds().offset_max_ms);
+        miss.exclude_regions(|region| {
+            fresh_times.get(region).copied().flatten().is_some_and(|as_of| {
                 let age_ms = now.monotonic.saturating_sub(as_of).as_millis();
-                now.wall_ms.saturating_sub(u64::try_from(age_ms).unwrap_or(u64::MAX)) > over_ms
+                now.wall_ms.saturating_sub(u64::try_from(age_ms).unwrap_or(u64::MAX)) > latest_touch_ms
             })
         })
     }
 
     /// Sends the queued lookups to one replica in batches, until its queue is empty.
-    async fn question(self: Arc<Self>, replica: ReplicaId) {
-        while let Some(lookups) = self.next(replica) {
+    async fn run_query_worker(self: Arc<Self>, replica: ReplicaId) {
+        while let Some(lookups) = self.take_next_batch(replica) {
             let mut lookups = Some(lookups);
-            while let Some(asked) = lookups.take() {
-                lookups = self.question_once(replica, asked).await;
+            while let Some(batch) = lookups.take() {
+                lookups = self.query_batch(replica, batch).await;
             }
         }
     }
 
-    fn next(&self, replica: ReplicaId) -> Option<Vec<Arc<Lookup>>> {
+    fn take_next_batch(&self, replica: ReplicaId) -> Option<Vec<Arc<Lookup>>> {
         let mut state = self.state.lock();
-        let lane = state.lanes.get_mut(&replica)?;
-        if lane.waiting.is_empty() {
+        let queue = state.replica_queues.get_mut(&replica)?;
+        if queue.queued_lookups.is_empty() {
             // The worker exits under the same lock that guards the queue, so a new lookup always finds or
             // starts a worker.
-            lane.questions -= 1;
+            queue.worker_count -= 1;
             return None;
         }
-        let count = lane.waiting.len().min(KEYS_MAX);
-        Some(lane.waiting.drain(..count).collect())
+        let count = queue.queued_lookups.len().min(FETCH_KEYS_MAX);
+        Some(queue.queued_lookups.drain(..count).collect())
     }
 
     /// Sends one batch of lookups to a replica, and merges the results. Returns the lookups to retry because
     /// other records may have filled the response.
-    async fn question_once(&self, replica: ReplicaId, lookups: Vec<Arc<Lookup>>) -> Option<Vec<Arc<Lookup>>> {
+    async fn query_batch(&self, replica: ReplicaId, lookups: Vec<Arc<Lookup>>) -> Option<Vec<Arc<Lookup>>> {
         let keys: Vec<Key> = lookups.iter().map(|lookup| lookup.id.0).collect();
         let round_trip = self.peers.round_trips().get(&replica).copied().unwrap_or_default();
-        let answer = tokio::time::timeout(round_trip + SILENCE_MAX, self.peers.fetch_states(replica, &keys));
-        let Ok(Some(answer)) = answer.await else {
-            lookups.iter().for_each(|lookup| self.heard(lookup, replica, false, false));
+        let response =
+            tokio::time::timeout(round_trip + UNRESPONSIVE_WAIT_MAX, self.peers.fetch_states(replica, &keys));
+        let Ok(Some(response)) = response.await else {
+            lookups.iter().for_each(|lookup| self.record_response(lookup, replica, false, false));
             return None;
         };
-        let (mut brings_some, mut left_out) = (false, Vec::new());
-        for (lookup, fetched) in lookups.into_iter().zip(answer) {
+        let mut has_records = false;
+        let mut omitted = Vec::new();
+        for (lookup, fetched) in lookups.into_iter().zip(response) {
             if fetched.state.is_some() {
-                brings_some = true;
-                let is_merged = self.merge(&lookup, fetched).await;
+                has_records = true;
+                let is_merged = self.merge_record(&lookup, fetched).await;
                 // A record that cannot be merged counts as no response, so that it is never taken as proof of
                 // a miss.
-                self.heard(&lookup, replica, is_merged, is_merged);
+                self.record_response(&lookup, replica, is_merged, is_merged);
             } else if fetched.held_in_part {
-                left_out.push(lookup);
+                omitted.push(lookup);
             } else {
-                self.heard(&lookup, replica, true, false);
+                self.record_response(&lookup, replica, true, false);
             }
         }
         // If the response contained no records, the omitted ones were not crowded out, and a retry would
         // return the same result.
-        if brings_some && !left_out.is_empty() {
-            return Some(left_out);
+        if has_records && !omitted.is_empty() {
+            return Some(omitted);
         }
-        left_out.iter().for_each(|lookup| self.heard(lookup, replica, true, false));
+        omitted.iter().for_each(|lookup| self.record_response(lookup, replica, true, false));
         None
     }
 
-    async fn merge(&self, lookup: &Lookup, fetched: Fetched) -> bool {
+    async fn merge_record(&self, lookup: &Lookup, fetched: PeerRecord) -> bool {
         let Some((state, covered)) = fetched.into_state() else { return false };
         let merged = self.replica.merge_states(lookup.partition, vec![(lookup.id.0, state)], covered).await;
         merged
@@ -293,15 +313,15 @@ impl Lookups {
             .is_ok()
     }
 
-    fn heard(&self, lookup: &Lookup, replica: ReplicaId, has_answered: bool, has_merged: bool) {
-        let mut is_over = false;
+    fn record_response(&self, lookup: &Lookup, replica: ReplicaId, has_responded: bool, has_merged: bool) {
+        let mut is_finished = false;
         lookup.progress.send_modify(|progress| {
-            progress.poll.hear(replica, has_answered);
-            progress.merged += usize::from(has_merged);
-            is_over = progress.poll.outcome().is_some();
+            progress.responses.record_response(replica, has_responded);
+            progress.merged_count += usize::from(has_merged);
+            is_finished = progress.responses.outcome().is_some();
         });
-        if is_over {
-            self.state.lock().under_way.remove(&lookup.id);
+        if is_finished {
+            self.state.lock().in_flight.remove(&lookup.id);
         }
     }
 }
@@ -313,51 +333,81 @@ impl Lookup {
     /// # Errors
     /// The reason for the miss, if the denial may still be stale after all replicas have responded or
     /// `timeout` has elapsed.
-    async fn follow<Judged: Future<Output = Option<Doubt>>>(
+    async fn wait_until_resolved<Judged: Future<Output = Option<PossiblyStaleDenial>>>(
         &self,
         timeout: Duration,
-        last: &mut Doubt,
-        doubt: impl Fn() -> Judged,
-    ) -> Result<(), Unknown> {
+        last_denial: &mut PossiblyStaleDenial,
+        check_denial: impl Fn() -> Judged,
+    ) -> Result<(), LookupMiss> {
         let mut progress = self.progress.subscribe();
-        let mut judged = 0;
-        let settled = async {
+        let mut checked_merges = 0;
+        let resolved = async {
             loop {
                 let (merged, outcome) = {
                     let progress = progress.borrow_and_update();
-                    (progress.merged, progress.poll.outcome())
+                    (progress.merged_count, progress.responses.outcome())
                 };
                 // Also check once the poll has finished, because regular replication may have delivered the
                 // record in the meantime.
-                if merged > judged || outcome.is_some() {
-                    let Some(still) = doubt().await else { return Ok(()) };
-                    (*last, judged) = (still, merged);
+                if merged > checked_merges || outcome.is_some() {
+                    let Some(denial) = check_denial().await else { return Ok(()) };
+                    (*last_denial, checked_merges) = (denial, merged);
                 }
                 if let Some(outcome) = outcome {
                     return Err(outcome);
                 }
                 if progress.changed().await.is_err() {
-                    return Err(self.progress.borrow().poll.so_far());
+                    return Err(self.progress.borrow().responses.outcome_so_far());
                 }
             }
         };
-        let settled = tokio::time::timeout(timeout, settled).await;
-        settled.unwrap_or_else(|_| Err(self.progress.borrow().poll.so_far()))
+        let resolved = tokio::time::timeout(timeout, resolved).await;
+        resolved.unwrap_or_else(|_| Err(self.progress.borrow().responses.outcome_so_far()))
     }
 }
 
-impl State {
+impl LookupsState {
     /// Returns the in-flight lookup for an ID, or `None` if a new one may start. Fails if the miss is cached
     /// or the lookup limits are exceeded.
-    fn under_way(&mut self, id: &Id, now: Duration) -> Result<Option<Arc<Lookup>>, Unknown> {
-        if let Some(lookup) = self.under_way.get(id) {
+    fn find_or_admit(&mut self, id: &LookupKey, now: Duration) -> Result<Option<Arc<Lookup>>, LookupMiss> {
+        if let Some(lookup) = self.in_flight.get(id) {
             return Ok(Some(lookup.clone()));
         }
-        if self.remembered.has(id, now) {
-            return Err(Unknown::Everywhere);
+        if self.negative_cache.contains(id, now) {
+            return Err(LookupMiss::Everywhere);
         }
-        let has_room = self.under_way.len() < UNDER_WAY_MAX
+        let may_start = self.in_flight.len() < LOOKUPS_IN_FLIGHT_MAX
             && self.rate_limiter.has_capacity(now, self.per_second_max, BURST_S);
-        if has_room { Ok(None) } else { Err(Unknown::TooMany) }
+        if may_start { Ok(None) } else { Err(LookupMiss::TooMany) }
+    }
+}
+
+impl Lookups {
+    #[deprecated(note = "renamed to `verify_denial`")]
+    #[doc(hidden)]
+    pub async fn ask<Judged: Future<Output = Option<PossiblyStaleDenial>>>(
+        self: &Arc<Self>,
+        id: LookupKey,
+        timeout: Duration,
+        check_denial: impl Fn() -> Judged,
+    ) -> Result<(), LookupMiss> {
+        self.verify_denial(id, timeout, check_denial).await
+    }
+
+    #[deprecated(note = "renamed to `complete_partial_record`")]
+    #[doc(hidden)]
+    pub async fn complete<Judged: Future<Output = bool>>(
+        self: &Arc<Self>,
+        id: LookupKey,
+        timeout: Duration,
+        is_partial: impl Fn() -> Judged,
+    ) {
+        self.complete_partial_record(id, timeout, is_partial).await
+    }
+
+    #[deprecated(note = "renamed to `immediate_miss`")]
+    #[doc(hidden)]
+    pub fn known(&self, id: &LookupKey) -> Option<LookupMiss> {
+        self.immediate_miss(id)
     }
 }

@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use sojourn_model::session::{Key, Partition, ReplicaId};
 
 use crate::driver::Replication;
-use crate::fetch::{Fetched, Wanted};
+use crate::fetch::{FetchScope, PeerRecord};
 
 /// Provides lookups with access to other replicas: their reachability, freshness and records.
 #[async_trait]
@@ -21,7 +21,7 @@ pub trait Peers: Send + Sync + 'static {
 
     /// Fetches the full states of records from one replica, with one result per key, in order. Returns `None`
     /// if the replica does not respond. `keys` must not exceed the key limit of a fetch request.
-    async fn fetch_states(&self, from: ReplicaId, keys: &[Key]) -> Option<Vec<Fetched>>;
+    async fn fetch_states(&self, from: ReplicaId, keys: &[Key]) -> Option<Vec<PeerRecord>>;
 }
 
 #[async_trait]
@@ -35,8 +35,8 @@ impl Peers for Replication {
         Self::fresh_as_of(self, partition)
     }
 
-    async fn fetch_states(&self, from: ReplicaId, keys: &[Key]) -> Option<Vec<Fetched>> {
-        let fetched = self.shared.fetch_from(from, keys, Wanted::State).await;
+    async fn fetch_states(&self, from: ReplicaId, keys: &[Key]) -> Option<Vec<PeerRecord>> {
+        let fetched = self.shared.fetch_from(from, keys, FetchScope::State).await;
         let fetched = fetched
             .inspect_err(|error| sojourn_base::debug!(peer = %from, %error, "lookup on a peer failed"));
         fetched.ok().map(|(_, fetched)| fetched)

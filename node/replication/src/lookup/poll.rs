@@ -9,7 +9,7 @@ use sojourn_model::session::{Partition, ReplicaId};
 
 /// The outcome of a lookup that did not find a valid session.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Unknown {
+pub enum LookupMiss {
     /// Every region was checked, so the session does not exist.
     Everywhere,
     /// These regions did not respond, and may have the session.
@@ -18,11 +18,11 @@ pub enum Unknown {
     TooMany,
 }
 
-impl Unknown {
+impl LookupMiss {
     /// Removes the regions for which `has_nothing` returns `true` from the unchecked regions. If none
     /// remains, the miss becomes definite.
     #[must_use]
-    pub fn but_for(self, has_nothing: impl Fn(&str) -> bool) -> Self {
+    pub fn exclude_regions(self, has_nothing: impl Fn(&str) -> bool) -> Self {
         let Self::Unasked(mut regions) = self else { return self };
         regions.retain(|region| !has_nothing(region));
         if regions.is_empty() { Self::Everywhere } else { Self::Unasked(regions) }
@@ -31,22 +31,22 @@ impl Unknown {
 
 /// The state of a lookup's query to one replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Asked {
+enum QueryState {
     /// The replica has not responded yet.
-    Waiting,
+    Pending,
     /// The replica has responded, with or without the record.
-    Answered,
+    Responded,
     /// The replica is down, timed out, or returned a record that could not be merged.
-    InVain,
+    Failed,
 }
 
 /// Tracks the response of each replica of a partition to one lookup, grouped by region.
 #[derive(Clone, Debug, Default)]
-pub struct Poll {
-    regions: BTreeMap<String, BTreeMap<ReplicaId, Asked>>,
+pub struct ReplicaPoll {
+    regions: BTreeMap<String, BTreeMap<ReplicaId, QueryState>>,
 }
 
-impl Poll {
+impl ReplicaPoll {
     /// Creates a poll in which only `me` has responded. Replicas that fail `is_reachable` are not awaited.
     #[must_use]
     pub fn new(
@@ -57,59 +57,102 @@ impl Poll {
     ) -> Self {
         let serving = layout.read_replicas(partition);
         let serves = |region: &String| serving.is_some_and(|serving| serving.contains_key(region));
-        let asked = |replica: &ReplicaId| match *replica {
-            replica if replica == me => (replica, Asked::Answered),
-            replica if is_reachable(replica) => (replica, Asked::Waiting),
-            replica => (replica, Asked::InVain),
+        let initial_state = |replica: &ReplicaId| match *replica {
+            replica if replica == me => (replica, QueryState::Responded),
+            replica if is_reachable(replica) => (replica, QueryState::Pending),
+            replica => (replica, QueryState::Failed),
         };
         // During a layout change, include the new replicas too, because other nodes may already be writing to
         // them.
         let replicas = layout.write_replicas(partition).into_iter().flatten();
         let replicas = replicas.filter(|(region, replicas)| serves(region) && !replicas.is_empty());
         let regions =
-            replicas.map(|(region, replicas)| (region.clone(), replicas.iter().map(asked).collect()));
+            replicas.map(|(region, replicas)| (region.clone(), replicas.iter().map(initial_state).collect()));
         Self { regions: regions.collect() }
     }
 
     /// Returns the outcome that applies before any replica is queried: every region is unchecked.
     #[must_use]
-    pub fn unasked(&self) -> Unknown {
-        Unknown::Unasked(self.regions.keys().cloned().collect())
+    pub fn outcome_without_queries(&self) -> LookupMiss {
+        LookupMiss::Unasked(self.regions.keys().cloned().collect())
     }
 
     /// Returns the replicas that have not responded yet.
-    pub fn waiting(&self) -> impl Iterator<Item = ReplicaId> {
+    pub fn pending_replicas(&self) -> impl Iterator<Item = ReplicaId> {
         let replicas = self.regions.values().flatten();
-        replicas.filter(|(_, asked)| **asked == Asked::Waiting).map(|(replica, _)| *replica)
+        replicas.filter(|(_, state)| **state == QueryState::Pending).map(|(replica, _)| *replica)
     }
 
     /// Records that a replica has responded, or has failed if `has_responded` is `false`.
-    pub fn hear(&mut self, replica: ReplicaId, has_answered: bool) {
-        let outcome = if has_answered { Asked::Answered } else { Asked::InVain };
-        let asked = self.regions.values_mut().find_map(|region| region.get_mut(&replica));
-        if let Some(asked) = asked {
-            *asked = outcome;
+    pub fn record_response(&mut self, replica: ReplicaId, has_responded: bool) {
+        let outcome = if has_responded { QueryState::Responded } else { QueryState::Failed };
+        let state = self.regions.values_mut().find_map(|region| region.get_mut(&replica));
+        if let Some(state) = state {
+            *state = outcome;
         }
     }
 
     /// Returns the final outcome, or `None` while responses are still pending.
     #[must_use]
-    pub fn outcome(&self) -> Option<Unknown> {
-        self.waiting().next().is_none().then(|| self.so_far())
+    pub fn outcome(&self) -> Option<LookupMiss> {
+        self.pending_replicas().next().is_none().then(|| self.outcome_so_far())
     }
 
     /// Returns the outcome based on the responses received so far, such as after a timeout.
     #[must_use]
-    pub fn so_far(&self) -> Unknown {
+    pub fn outcome_so_far(&self) -> LookupMiss {
         // One response is not enough while another replica of the region is pending, because only that
         // replica may have the session.
-        let is_asked = |region: &BTreeMap<ReplicaId, Asked>| {
-            let has = |asked: Asked| region.values().any(|it| *it == asked);
-            has(Asked::Answered) && !has(Asked::Waiting) || sojourn_model::injected_bug!(SilenceIsADenial)
+        let is_checked = |region: &BTreeMap<ReplicaId, QueryState>| {
+            let has = |state: QueryState| region.values().any(|it| *it == state);
+            has(QueryState::Responded) && !has(QueryState::Pending)
+                || sojourn_model::injected_bug!(SilenceIsADenial)
         };
-        let unasked = self.regions.iter().filter(|(_, region)| !is_asked(region));
-        let unasked: Vec<String> = unasked.map(|(name, _)| name.clone()).collect();
-        if unasked.is_empty() { Unknown::Everywhere } else { Unknown::Unasked(unasked) }
+        let unchecked = self.regions.iter().filter(|(_, region)| !is_checked(region));
+        let unchecked: Vec<String> = unchecked.map(|(name, _)| name.clone()).collect();
+        if unchecked.is_empty() { LookupMiss::Everywhere } else { LookupMiss::Unasked(unchecked) }
+    }
+}
+
+#[deprecated(note = "renamed to `LookupMiss`")]
+#[doc(hidden)]
+pub type Unknown = LookupMiss;
+
+#[deprecated(note = "renamed to `ReplicaPoll`")]
+#[doc(hidden)]
+pub type Poll = ReplicaPoll;
+
+impl LookupMiss {
+    #[deprecated(note = "renamed to `exclude_regions`")]
+    #[doc(hidden)]
+    pub fn but_for(self, has_nothing: impl Fn(&str) -> bool) -> Self {
+        self.exclude_regions(has_nothing)
+    }
+}
+
+impl ReplicaPoll {
+    #[deprecated(note = "renamed to `outcome_without_queries`")]
+    #[doc(hidden)]
+    pub fn unasked(&self) -> LookupMiss {
+        self.outcome_without_queries()
+    }
+
+    #[deprecated(note = "renamed to `pending_replicas`")]
+    #[doc(hidden)]
+    pub fn waiting(&self) -> impl Iterator<Item = ReplicaId> {
+        self.pending_replicas()
+    }
+
+    #[deprecated(note = "renamed to `record_response`")]
+    #[doc(hidden)]
+    pub fn hear(&mut self, replica: ReplicaId, has_responded: bool) {
+        self.record_response(replica, has_responded)
+    }
+
+    #[deprecated(note = "renamed to `outcome_so_far`")]
+    #[doc(hidden)]
+    pub fn so_far(&self) -> LookupMiss {
+        self.outcome_so_far()
     }
 }
 
@@ -128,48 +171,55 @@ mod tests {
         Layout { version, partition_count: 1, partitions: vec![regions], ..Layout::default() }
     }
 
-    fn poll(gone: &[u16]) -> Poll {
+    fn new_poll(down: &[u16]) -> ReplicaPoll {
         let layout = layout(1, &[("eu", &[1, 2]), ("us", &[3, 4])]);
-        Poll::new(&layout, Partition(0), ME, |replica| !gone.contains(&replica.0))
+        ReplicaPoll::new(&layout, Partition(0), ME, |replica| !down.contains(&replica.0))
     }
 
-    fn unasked(regions: &[&str]) -> Unknown {
-        Unknown::Unasked(regions.iter().map(|region| (*region).to_owned()).collect())
-    }
-
-    #[test]
-    fn it_is_unknown_everywhere_once_all_have_answered_or_are_gone() {
-        let mut poll = poll(&[2]);
-        assert_eq!(poll.waiting().collect::<Vec<_>>(), [ReplicaId(3), ReplicaId(4)]);
-        poll.hear(ReplicaId(3), true);
-        assert_eq!((poll.outcome(), poll.so_far()), (None, unasked(&["us"])), "the other one may know it");
-        poll.hear(ReplicaId(4), false);
-        assert_eq!(poll.outcome(), Some(Unknown::Everywhere));
+    fn unchecked_regions(regions: &[&str]) -> LookupMiss {
+        LookupMiss::Unasked(regions.iter().map(|region| (*region).to_owned()).collect())
     }
 
     #[test]
-    fn a_region_of_which_nobody_answers_was_not_asked() {
-        assert_eq!(poll(&[2, 3, 4]).outcome(), Some(unasked(&["us"])));
-        let mut silent = poll(&[]);
-        silent.hear(ReplicaId(2), true);
-        silent.hear(ReplicaId(3), false);
-        silent.hear(ReplicaId(4), false);
-        assert_eq!(silent.outcome(), Some(unasked(&["us"])));
-        assert_eq!(silent.so_far().but_for(|region| region == "us"), Unknown::Everywhere);
-        assert_eq!(silent.unasked().but_for(|region| region == "us"), unasked(&["eu"]));
+    fn miss_is_definite_once_all_replicas_responded_or_failed() {
+        let mut poll = new_poll(&[2]);
+        assert_eq!(poll.pending_replicas().collect::<Vec<_>>(), [ReplicaId(3), ReplicaId(4)]);
+        poll.record_response(ReplicaId(3), true);
+        assert_eq!(
+            (poll.outcome(), poll.outcome_so_far()),
+            (None, unchecked_regions(&["us"])),
+            "the other one may know it"
+        );
+        poll.record_response(ReplicaId(4), false);
+        assert_eq!(poll.outcome(), Some(LookupMiss::Everywhere));
     }
 
     #[test]
-    fn who_is_about_to_serve_is_asked_and_a_region_that_does_not_serve_yet_is_not() {
+    fn region_without_responses_stays_unchecked() {
+        assert_eq!(new_poll(&[2, 3, 4]).outcome(), Some(unchecked_regions(&["us"])));
+        let mut silent = new_poll(&[]);
+        silent.record_response(ReplicaId(2), true);
+        silent.record_response(ReplicaId(3), false);
+        silent.record_response(ReplicaId(4), false);
+        assert_eq!(silent.outcome(), Some(unchecked_regions(&["us"])));
+        assert_eq!(silent.outcome_so_far().exclude_regions(|region| region == "us"), LookupMiss::Everywhere);
+        assert_eq!(
+            silent.outcome_without_queries().exclude_regions(|region| region == "us"),
+            unchecked_regions(&["eu"])
+        );
+    }
+
+    #[test]
+    fn queries_new_replicas_but_not_regions_that_do_not_serve_yet() {
         let next = layout(2, &[("eu", &[1, 5]), ("us", &[3, 4]), ("ap", &[6])]);
-        let change = layout(1, &[("eu", &[1, 2]), ("us", &[3, 4])]).toward(next);
-        let poll = Poll::new(&change, Partition(0), ME, |_| true);
-        assert_eq!(poll.waiting().collect::<Vec<_>>(), [2, 5, 3, 4].map(ReplicaId));
+        let change = layout(1, &[("eu", &[1, 2]), ("us", &[3, 4])]).with_next_layout(next);
+        let poll = ReplicaPoll::new(&change, Partition(0), ME, |_| true);
+        assert_eq!(poll.pending_replicas().collect::<Vec<_>>(), [2, 5, 3, 4].map(ReplicaId));
     }
 
     #[test]
-    fn a_node_that_is_alone_needs_to_ask_nobody() {
-        let alone = Poll::new(&layout(1, &[("eu", &[1])]), Partition(0), ME, |_| true);
-        assert_eq!(alone.outcome(), Some(Unknown::Everywhere));
+    fn single_node_cluster_needs_no_queries() {
+        let alone = ReplicaPoll::new(&layout(1, &[("eu", &[1])]), Partition(0), ME, |_| true);
+        assert_eq!(alone.outcome(), Some(LookupMiss::Everywhere));
     }
 }

@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use sojourn_model::session::{Dot, Key, Partition, Retired, VersionVector};
+use sojourn_model::session::{Dot, Key, Partition, RetiredOrigins, VersionVector};
 use sojourn_proto::replication::v1 as pb;
-use sojourn_storage::engine::Covered;
+use sojourn_storage::engine::WriteCoverage;
 
-use super::SKETCH_SCAN_ITEMS;
+use super::SKETCH_SCAN_PAGE_SIZE;
 use super::sketch::{SYMBOL_BYTES, SYMBOLS_MIN, Sketch};
 use crate::fetch::FetchError;
 use crate::replica::Replica;
@@ -15,13 +15,13 @@ use crate::vectors;
 
 /// Maximum number of entries per origin that are confirmed after a transfer. Only the newest entries are
 /// likely to have a request waiting for them.
-const CONFIRMED_MAX: u64 = 1_024;
+const CONFIRMATIONS_PER_ORIGIN_MAX: u64 = 1_024;
 
 /// The receiving side of a partition transfer.
 pub struct TransferIn<'a> {
     replica: &'a dyn Replica,
     partition: Partition,
-    before: VersionVector,
+    initial_vector: VersionVector,
     /// The sketch of this replica's records, and the number of its symbols that have been sent.
     sketch: Option<(Sketch, usize)>,
 }
@@ -30,7 +30,7 @@ impl<'a> TransferIn<'a> {
     /// Starts receiving `partition` into `replica`.
     #[must_use]
     pub fn new(replica: &'a dyn Replica, partition: Partition) -> Self {
-        Self { replica, partition, before: replica.vector(partition), sketch: None }
+        Self { replica, partition, initial_vector: replica.vector(partition), sketch: None }
     }
 
     /// Builds a sketch of this replica's records, so that the sender can omit identical records. Returns the
@@ -38,8 +38,8 @@ impl<'a> TransferIn<'a> {
     ///
     /// # Errors
     /// Fails if the engine cannot read its records.
-    pub async fn sketch(&mut self, seed: u64) -> Result<Option<pb::ReconcileRequest>, FetchError> {
-        let records = self.replica.records(self.partition);
+    pub async fn build_sketch(&mut self, seed: u64) -> Result<Option<pb::ReconcileRequest>, FetchError> {
+        let records = self.replica.record_count(self.partition);
         if records == 0 {
             return Ok(None);
         }
@@ -49,18 +49,18 @@ impl<'a> TransferIn<'a> {
         let mut sketch = Sketch::new(seed, records);
         let mut after = None;
         loop {
-            let page = self.replica.scan(self.partition, after, SKETCH_SCAN_ITEMS).await?;
+            let page = self.replica.scan(self.partition, after, SKETCH_SCAN_PAGE_SIZE).await?;
             page.iter()
                 .filter(|(key, _)| !partials.contains(key))
                 .for_each(|(key, record)| sketch.add(*key, record));
-            after = page.last().filter(|_| page.len() == SKETCH_SCAN_ITEMS).map(|(key, _)| *key);
+            after = page.last().filter(|_| page.len() == SKETCH_SCAN_PAGE_SIZE).map(|(key, _)| *key);
             if after.is_none() {
                 break;
             }
         }
         self.sketch = Some((sketch, 0));
         let partition = self.partition.0.into();
-        Ok(self.symbols(SYMBOLS_MIN).map(|request| pb::ReconcileRequest {
+        Ok(self.next_symbols_request(SYMBOLS_MIN).map(|request| pb::ReconcileRequest {
             partition,
             seed,
             records,
@@ -69,14 +69,14 @@ impl<'a> TransferIn<'a> {
     }
 
     /// Returns a request with more symbols, if `chunk` asks for them.
-    pub fn respond_to(&mut self, chunk: &pb::TransferChunk) -> Option<pb::ReconcileRequest> {
-        self.symbols(usize::try_from(chunk.symbols_wanted).ok().filter(|wanted| *wanted > 0)?)
+    pub fn requested_symbols(&mut self, chunk: &pb::TransferChunk) -> Option<pb::ReconcileRequest> {
+        self.next_symbols_request(usize::try_from(chunk.symbols_wanted).ok().filter(|wanted| *wanted > 0)?)
     }
 
-    fn symbols(&mut self, count: usize) -> Option<pb::ReconcileRequest> {
-        let (sketch, sent) = self.sketch.as_mut()?;
-        let symbols = sketch.encode(*sent, count);
-        *sent += symbols.len() / SYMBOL_BYTES;
+    fn next_symbols_request(&mut self, count: usize) -> Option<pb::ReconcileRequest> {
+        let (sketch, sent_count) = self.sketch.as_mut()?;
+        let symbols = sketch.encode(*sent_count, count);
+        *sent_count += symbols.len() / SYMBOL_BYTES;
         Some(pb::ReconcileRequest { symbols, ..pb::ReconcileRequest::default() })
     }
 
@@ -86,38 +86,42 @@ impl<'a> TransferIn<'a> {
     ///
     /// # Errors
     /// Fails if the chunk is malformed, or if the engine cannot merge or persist it.
-    pub async fn take(&self, chunk: pb::TransferChunk) -> Result<Option<Vec<(Partition, Dot)>>, FetchError> {
-        let states = pairs(chunk.keys_and_states)?;
+    pub async fn merge_chunk(
+        &self,
+        chunk: pb::TransferChunk,
+    ) -> Result<Option<Vec<(Partition, Dot)>>, FetchError> {
+        let states = decode_key_state_pairs(chunk.keys_and_states)?;
         let decode = |vector| vectors::decode_one(vector, self.partition).map_err(|_| FetchError::Malformed);
         let seen = decode(chunk.seen)?;
         // Only the last chunk advances the version vector, because the sender's vector describes the transfer
         // as a whole.
         let covered = match chunk.last {
-            true => Covered::Partition { whole: decode(chunk.vector)?, seen },
-            false => Covered::Unknown { seen },
+            true => WriteCoverage::Partition { whole: decode(chunk.vector)?, seen },
+            false => WriteCoverage::Unknown { seen },
         };
         self.replica.merge_states(self.partition, states, covered).await?;
         if !chunk.last {
             return Ok(None);
         }
-        self.replica.retire(self.partition, Retired::from_vector(&decode(chunk.floors)?));
+        self.replica.retire_origins(self.partition, RetiredOrigins::from_vector(&decode(chunk.floors)?));
         // Persist before confirming. Transferred records are not in the log, so a log sync does not make them
         // durable.
         self.replica.persist().await?;
-        Ok(Some(self.brought()))
+        Ok(Some(self.dots_to_confirm()))
     }
 
-    fn brought(&self) -> Vec<(Partition, Dot)> {
-        let held = self.replica.vector(self.partition);
-        let newest = held.dots.into_iter().flat_map(|(origin, last)| {
-            let first = self.before.get(&origin).max(last.saturating_sub(CONFIRMED_MAX)) + 1;
+    fn dots_to_confirm(&self) -> Vec<(Partition, Dot)> {
+        let current_vector = self.replica.vector(self.partition);
+        let newest = current_vector.dots.into_iter().flat_map(|(origin, last)| {
+            let first =
+                self.initial_vector.get(&origin).max(last.saturating_sub(CONFIRMATIONS_PER_ORIGIN_MAX)) + 1;
             (first..=last).map(move |seq| (self.partition, Dot { origin, seq }))
         });
         newest.collect()
     }
 }
 
-fn pairs(keys_and_states: Vec<Bytes>) -> Result<Vec<(Key, Bytes)>, FetchError> {
+fn decode_key_state_pairs(keys_and_states: Vec<Bytes>) -> Result<Vec<(Key, Bytes)>, FetchError> {
     let mut pairs = Vec::with_capacity(keys_and_states.len() / 2);
     let mut items = keys_and_states.into_iter();
     while let Some(key) = items.next() {
@@ -125,4 +129,12 @@ fn pairs(keys_and_states: Vec<Bytes>) -> Result<Vec<(Key, Bytes)>, FetchError> {
         pairs.push((Key(key), items.next().ok_or(FetchError::Malformed)?));
     }
     Ok(pairs)
+}
+
+impl<'a> TransferIn<'a> {
+    #[deprecated(note = "renamed to `merge_chunk`")]
+    #[doc(hidden)]
+    pub async fn take(&self, chunk: pb::TransferChunk) -> Result<Option<Vec<(Partition, Dot)>>, FetchError> {
+        self.merge_chunk(chunk).await
+    }
 }

@@ -15,12 +15,12 @@ pub use incoming::TransferIn;
 pub use outgoing::TransferOut;
 
 /// Number of records read from the engine per scan while building a sketch.
-const SKETCH_SCAN_ITEMS: usize = 256;
+const SKETCH_SCAN_PAGE_SIZE: usize = 256;
 
 /// An error that makes the sender abort a transfer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TransferError {
     /// The receiver sent sketch symbols that are malformed or were not requested.
     #[error("the reconciliation symbols are malformed or were not requested")]
-    Symbols,
+    InvalidSymbols,
 }

@@ -4,56 +4,56 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use sojourn_model::session::{Key, Partition, Retired, VersionVector};
+use sojourn_model::session::{Key, Partition, RetiredOrigins, VersionVector};
 use sojourn_proto::replication::v1 as pb;
 
 use super::sketch::Sketch;
-use super::{SKETCH_SCAN_ITEMS, TransferError};
+use super::{SKETCH_SCAN_PAGE_SIZE, TransferError};
 use crate::replica::{Replica, ReplicaError};
 use crate::vectors;
 
 /// Number of records read from the engine per scan while sending a partition.
-const SCAN_ITEMS: usize = 64;
+const SCAN_PAGE_SIZE: usize = 64;
 
 /// Number of scans after which the sender emits an empty chunk while it builds the sketch. The chunk keeps
 /// the receiver from timing out.
-const SCANS_PER_CHUNK: usize = 64;
+const SCANS_PER_KEEPALIVE_CHUNK: usize = 64;
 
 /// Each round requests this multiple of the symbols received so far. Saving round trips matters more than
 /// sending a few extra symbols.
-const SYMBOLS_GROWTH: usize = 3;
+const SYMBOL_GROWTH_FACTOR: usize = 3;
 
 /// The sending side of a partition transfer. It produces the records in chunks of limited size.
 pub struct TransferOut {
     replica: Arc<dyn Replica>,
     partition: Partition,
     chunk_bytes_max: usize,
-    vector: VersionVector,
-    retired: Retired,
-    phase: Phase,
+    initial_vector: VersionVector,
+    retired_floors: RetiredOrigins,
+    phase: TransferPhase,
     /// Records that have been read from the engine but not yet sent.
-    read: VecDeque<(Key, Bytes)>,
+    buffered_records: VecDeque<(Key, Bytes)>,
     /// The last key that the current phase has scanned.
-    after: Option<Key>,
+    scan_cursor: Option<Key>,
     /// The keys of records that were partial at some time during the transfer. `initial_vector` covers these
     /// records, but a scan may have skipped them.
-    not_whole: BTreeSet<Key>,
+    partial_keys: BTreeSet<Key>,
 }
 
-enum Phase {
+enum TransferPhase {
     /// The sender is scanning its records, and XORing them into the symbols from the receiver.
     Sketching {
         sketch: Sketch,
-        received: usize,
+        symbols_received: usize,
     },
     AwaitingSymbols {
         sketch: Sketch,
-        received: usize,
+        symbols_received: usize,
     },
     /// The sender is sending the records with these keys. All other records were equal when they were
     /// scanned, which was after `initial_vector` was read.
-    Differences(BTreeSet<Key>),
-    All,
+    SendingDifferences(BTreeSet<Key>),
+    SendingAll,
     Done,
 }
 
@@ -63,22 +63,22 @@ impl TransferOut {
     pub fn new(replica: Arc<dyn Replica>, partition: Partition, chunk_bytes_max: usize) -> Self {
         // Read the vector before the first record, so that the records contain every write that the vector
         // includes.
-        let vector = replica.vector(partition);
+        let initial_vector = replica.vector(partition);
         // Read the floors after the vector, so that an origin that is retired in between appears in both
         // rather than in neither.
-        let retired = replica.retired(partition);
-        let not_whole = replica.partials(partition, usize::MAX).into_iter().collect();
-        let read = VecDeque::new();
+        let retired_floors = replica.retired_origins(partition);
+        let partial_keys = replica.partials(partition, usize::MAX).into_iter().collect();
+        let buffered_records = VecDeque::new();
         Self {
             replica,
             partition,
             chunk_bytes_max,
-            vector,
-            retired,
-            phase: Phase::All,
-            read,
-            after: None,
-            not_whole,
+            initial_vector,
+            retired_floors,
+            phase: TransferPhase::SendingAll,
+            buffered_records,
+            scan_cursor: None,
+            partial_keys,
         }
     }
 
@@ -87,23 +87,27 @@ impl TransferOut {
     ///
     /// # Errors
     /// Fails if the symbols are malformed or were not requested.
-    pub fn take(&mut self, request: &pb::ReconcileRequest) -> Result<(), TransferError> {
-        let is_first = matches!(self.phase, Phase::All) && self.after.is_none();
+    pub fn handle_request(&mut self, request: &pb::ReconcileRequest) -> Result<(), TransferError> {
+        let is_first = matches!(self.phase, TransferPhase::SendingAll) && self.scan_cursor.is_none();
         // If the receiver lacks more than half of the records, send them all. Finding the equal ones is not
         // worth a scan.
-        if is_first && self.replica.records(self.partition) / 2 > request.records {
+        if is_first && self.replica.record_count(self.partition) / 2 > request.records {
             return Ok(());
         }
-        let (mut sketch, received) = match std::mem::replace(&mut self.phase, Phase::Done) {
-            Phase::All if is_first => (Sketch::new(request.seed, request.records), 0),
-            Phase::AwaitingSymbols { sketch, received } => (sketch, received),
-            _ => return Err(TransferError::Symbols),
+        let (mut sketch, symbols_received) = match std::mem::replace(&mut self.phase, TransferPhase::Done) {
+            TransferPhase::SendingAll if is_first => (Sketch::new(request.seed, request.records), 0),
+            TransferPhase::AwaitingSymbols { sketch, symbols_received } => (sketch, symbols_received),
+            _ => return Err(TransferError::InvalidSymbols),
         };
-        let received =
-            received + sketch.subtract(received, &request.symbols).ok_or(TransferError::Symbols)?;
+        let symbols_received = symbols_received
+            + sketch.subtract(symbols_received, &request.symbols).ok_or(TransferError::InvalidSymbols)?;
         // The first symbols cannot be decoded yet, because this replica's records must be scanned into the
         // sketch first.
-        self.phase = if is_first { Phase::Sketching { sketch, received } } else { decoded(sketch, received) };
+        self.phase = if is_first {
+            TransferPhase::Sketching { sketch, symbols_received }
+        } else {
+            phase_after_decoding(sketch, symbols_received)
+        };
         Ok(())
     }
 
@@ -111,7 +115,7 @@ impl TransferOut {
     /// receiver's next request to [`Self::handle_request`] before producing another chunk.
     #[must_use]
     pub fn awaits_symbols(&self) -> bool {
-        matches!(self.phase, Phase::AwaitingSymbols { .. })
+        matches!(self.phase, TransferPhase::AwaitingSymbols { .. })
     }
 
     /// Returns the next chunk, or `None` after the last one. A chunk can exceed `chunk_bytes_max` by one
@@ -122,47 +126,51 @@ impl TransferOut {
     pub async fn next(&mut self) -> Result<Option<pb::TransferChunk>, ReplicaError> {
         self.continue_sketch().await?;
         Ok(match &self.phase {
-            Phase::Sketching { .. } => Some(pb::TransferChunk::default()),
-            Phase::AwaitingSymbols { received, .. } => {
-                let symbols_wanted = u32::try_from(received * SYMBOLS_GROWTH).unwrap_or(u32::MAX);
+            TransferPhase::Sketching { .. } => Some(pb::TransferChunk::default()),
+            TransferPhase::AwaitingSymbols { symbols_received, .. } => {
+                let symbols_wanted =
+                    u32::try_from(symbols_received * SYMBOL_GROWTH_FACTOR).unwrap_or(u32::MAX);
                 Some(pb::TransferChunk { symbols_wanted, ..pb::TransferChunk::default() })
             }
-            Phase::Differences(_) | Phase::All => Some(self.records().await?),
-            Phase::Done => None,
+            TransferPhase::SendingDifferences(_) | TransferPhase::SendingAll => {
+                Some(self.build_records_chunk().await?)
+            }
+            TransferPhase::Done => None,
         })
     }
 
     async fn continue_sketch(&mut self) -> Result<(), ReplicaError> {
-        for _ in 0..SCANS_PER_CHUNK {
-            if !matches!(self.phase, Phase::Sketching { .. }) {
+        for _ in 0..SCANS_PER_KEEPALIVE_CHUNK {
+            if !matches!(self.phase, TransferPhase::Sketching { .. }) {
                 break;
             }
-            let page = self.scan(SKETCH_SCAN_ITEMS).await?;
-            let Phase::Sketching { mut sketch, received } = std::mem::replace(&mut self.phase, Phase::Done)
+            let page = self.scan_next_page(SKETCH_SCAN_PAGE_SIZE).await?;
+            let TransferPhase::Sketching { mut sketch, symbols_received } =
+                std::mem::replace(&mut self.phase, TransferPhase::Done)
             else {
                 break;
             };
             page.iter().for_each(|(key, record)| sketch.add(*key, record));
-            self.phase = if page.len() < SKETCH_SCAN_ITEMS {
+            self.phase = if page.len() < SKETCH_SCAN_PAGE_SIZE {
                 // The scan is complete. Reset the cursor, in case the transfer falls back to sending all
                 // records.
-                self.after = None;
-                decoded(sketch, received)
+                self.scan_cursor = None;
+                phase_after_decoding(sketch, symbols_received)
             } else {
-                Phase::Sketching { sketch, received }
+                TransferPhase::Sketching { sketch, symbols_received }
             };
         }
         Ok(())
     }
 
-    async fn records(&mut self) -> Result<pb::TransferChunk, ReplicaError> {
+    async fn build_records_chunk(&mut self) -> Result<pb::TransferChunk, ReplicaError> {
         let mut chunk = pb::TransferChunk::default();
         let mut bytes = 0;
         while bytes < self.chunk_bytes_max && !chunk.last {
-            if self.read.is_empty() {
-                self.read_on().await?;
+            if self.buffered_records.is_empty() {
+                self.refill_buffer().await?;
             }
-            match self.read.pop_front() {
+            match self.buffered_records.pop_front() {
                 Some((key, state)) => {
                     bytes += key.0.len() + state.len();
                     chunk.keys_and_states.extend([Bytes::copy_from_slice(&key.0), state]);
@@ -175,49 +183,51 @@ impl TransferOut {
         // then.
         chunk.seen = encode(&self.replica.seen_in_records(self.partition));
         if chunk.last {
-            chunk.vector = encode(&self.vector);
-            chunk.floors = encode(&self.retired.to_vector());
+            chunk.vector = encode(&self.initial_vector);
+            chunk.floors = encode(&self.retired_floors.to_vector());
             // An empty state tells the receiver to fetch that record from another replica.
-            for key in std::mem::take(&mut self.not_whole) {
+            for key in std::mem::take(&mut self.partial_keys) {
                 chunk.keys_and_states.extend([Bytes::copy_from_slice(&key.0), Bytes::new()]);
             }
-            self.phase = Phase::Done;
+            self.phase = TransferPhase::Done;
         }
         Ok(chunk)
     }
 
     /// Reads at least one record into `buffered_records`, unless no record is left.
-    async fn read_on(&mut self) -> Result<(), ReplicaError> {
-        let Phase::Differences(keys) = &mut self.phase else {
-            self.read = self.scan(SCAN_ITEMS).await?.into();
+    async fn refill_buffer(&mut self) -> Result<(), ReplicaError> {
+        let TransferPhase::SendingDifferences(keys) = &mut self.phase else {
+            self.buffered_records = self.scan_next_page(SCAN_PAGE_SIZE).await?.into();
             return Ok(());
         };
         // Keep going until a record is found, because some keys belong to records that only the receiver has.
-        while self.read.is_empty()
+        while self.buffered_records.is_empty()
             && let Some(key) = keys.pop_first()
         {
-            self.read.extend(self.replica.record(key).await?.map(|record| (key, record)));
+            self.buffered_records.extend(self.replica.encoded_record(key).await?.map(|record| (key, record)));
         }
-        self.not_whole.extend(self.replica.partials(self.partition, usize::MAX));
+        self.partial_keys.extend(self.replica.partials(self.partition, usize::MAX));
         Ok(())
     }
 
-    async fn scan(&mut self, items_max: usize) -> Result<Vec<(Key, Bytes)>, ReplicaError> {
-        let page = self.replica.scan(self.partition, self.after, items_max).await?;
-        self.after = page.last().map(|(key, _)| *key).or(self.after);
+    async fn scan_next_page(&mut self, items_max: usize) -> Result<Vec<(Key, Bytes)>, ReplicaError> {
+        let page = self.replica.scan(self.partition, self.scan_cursor, items_max).await?;
+        self.scan_cursor = page.last().map(|(key, _)| *key).or(self.scan_cursor);
         // A record can become partial at any time during the transfer, so collect the partial keys after
         // every page.
-        self.not_whole.extend(self.replica.partials(self.partition, usize::MAX));
+        self.partial_keys.extend(self.replica.partials(self.partition, usize::MAX));
         Ok(page)
     }
 }
 
 /// Tries to decode the first `received` symbols, which must include the records of both replicas, and returns
 /// the next phase. Falls back to sending all records if even the full sketch cannot be decoded.
-fn decoded(sketch: Sketch, received: usize) -> Phase {
-    match sketch.differences(received) {
-        Some(keys) => Phase::Differences(keys),
-        None if received < sketch.len() => Phase::AwaitingSymbols { sketch, received },
-        None => Phase::All,
+fn phase_after_decoding(sketch: Sketch, symbols_received: usize) -> TransferPhase {
+    match sketch.differing_keys(symbols_received) {
+        Some(keys) => TransferPhase::SendingDifferences(keys),
+        None if symbols_received < sketch.len() => {
+            TransferPhase::AwaitingSymbols { sketch, symbols_received }
+        }
+        None => TransferPhase::SendingAll,
     }
 }

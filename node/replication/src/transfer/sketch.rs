@@ -31,34 +31,34 @@ struct Symbol {
     record_hash: u64,
     /// The XOR of the items' checksums. It matches the hash of `key` and `record_hash` only if the symbol
     /// contains exactly one item.
-    check: u64,
+    checksum: u64,
 }
 
 impl Symbol {
-    fn of(key: u128, record_hash: u64) -> Self {
-        Self { key, record_hash, check: xxh3_64_with_seed(&key.to_be_bytes(), record_hash) }
+    fn from_item(key: u128, record_hash: u64) -> Self {
+        Self { key, record_hash, checksum: xxh3_64_with_seed(&key.to_be_bytes(), record_hash) }
     }
 
-    fn is_single(self) -> bool {
-        self != Self::default() && self == Self::of(self.key, self.record_hash)
+    fn has_single_item(self) -> bool {
+        self != Self::default() && self == Self::from_item(self.key, self.record_hash)
     }
 
-    fn toggle(&mut self, other: Self) {
+    fn xor(&mut self, other: Self) {
         self.key ^= other.key;
         self.record_hash ^= other.record_hash;
-        self.check ^= other.check;
+        self.checksum ^= other.checksum;
     }
 
     /// Returns the indexes of the symbols that include this item, in ascending order. Symbol `i` includes it
     /// with probability `1 / (1 + i / 2)`.
-    fn indexes(self) -> impl Iterator<Item = usize> {
+    fn symbol_indexes(self) -> impl Iterator<Item = usize> {
         // Seed the sequence from the item, so that both replicas map the item to the same symbols.
-        let mut random = self.check;
+        let mut random = self.checksum;
         std::iter::successors(Some(0_usize), move |index| {
             random = xxh3_64(&random.to_le_bytes());
             // IEEE 754 defines these operations exactly, so all nodes compute the same indexes.
-            let stretch = (1_u64 << 32) as f64 / (random as f64 + 1.0).sqrt() - 1.0;
-            index.checked_add((((*index as f64 + 1.5) * stretch).ceil() as usize).max(1))
+            let gap_factor = (1_u64 << 32) as f64 / (random as f64 + 1.0).sqrt() - 1.0;
+            index.checked_add((((*index as f64 + 1.5) * gap_factor).ceil() as usize).max(1))
         })
     }
 }
@@ -74,8 +74,8 @@ pub(super) struct Sketch {
 impl Sketch {
     /// Creates an empty sketch, sized for a receiver that has `record_count` records. If the difference is
     /// too large for that size, sending all records costs about as much.
-    pub(super) fn new(seed: u64, records: u64) -> Self {
-        let len = usize::try_from(records).unwrap_or(usize::MAX).clamp(SYMBOLS_MIN, SYMBOLS_MAX);
+    pub(super) fn new(seed: u64, record_count: u64) -> Self {
+        let len = usize::try_from(record_count).unwrap_or(usize::MAX).clamp(SYMBOLS_MIN, SYMBOLS_MAX);
         Self { seed, symbols: vec![Symbol::default(); len] }
     }
 
@@ -84,9 +84,11 @@ impl Sketch {
     }
 
     pub(super) fn add(&mut self, key: Key, record: &[u8]) {
-        let item = Symbol::of(u128::from_be_bytes(key.0), xxh3_64_with_seed(record, self.seed));
+        let item = Symbol::from_item(u128::from_be_bytes(key.0), xxh3_64_with_seed(record, self.seed));
         let len = self.len();
-        item.indexes().take_while(|index| *index < len).for_each(|index| self.symbols[index].toggle(item));
+        item.symbol_indexes()
+            .take_while(|index| *index < len)
+            .for_each(|index| self.symbols[index].xor(item));
     }
 
     /// Encodes up to `count` symbols, starting at index `first`.
@@ -95,7 +97,7 @@ impl Sketch {
         for symbol in self.symbols.iter().skip(first).take(count) {
             out.put_u128(symbol.key);
             out.put_u64(symbol.record_hash);
-            out.put_u64(symbol.check);
+            out.put_u64(symbol.checksum);
         }
         out.into()
     }
@@ -109,10 +111,10 @@ impl Sketch {
             return None;
         }
         for symbol in self.symbols.get_mut(first..first.checked_add(count)?)? {
-            symbol.toggle(Symbol {
+            symbol.xor(Symbol {
                 key: encoded.get_u128(),
                 record_hash: encoded.get_u64(),
-                check: encoded.get_u64(),
+                checksum: encoded.get_u64(),
             });
         }
         Some(count)
@@ -120,7 +122,7 @@ impl Sketch {
 
     /// Decodes the keys of the items that remain after [`Self::subtract`]. Returns `None` if the first
     /// `count` symbols are not enough.
-    pub(super) fn differences(&self, count: usize) -> Option<BTreeSet<Key>> {
+    pub(super) fn differing_keys(&self, count: usize) -> Option<BTreeSet<Key>> {
         let mut symbols = self.symbols.get(..count)?.to_vec();
         let mut candidates: Vec<usize> = (0..count).collect();
         let mut keys = BTreeSet::new();
@@ -129,15 +131,15 @@ impl Sketch {
         let mut items_left = count;
         while let Some(candidate) = candidates.pop() {
             let item = symbols[candidate];
-            if !item.is_single() {
+            if !item.has_single_item() {
                 continue;
             }
             items_left = items_left.checked_sub(1)?;
             keys.insert(Key(item.key.to_be_bytes()));
             // Remove the decoded item from every symbol that includes it. That may leave more symbols with a
             // single item.
-            for index in item.indexes().take_while(|index| *index < count) {
-                symbols[index].toggle(item);
+            for index in item.symbol_indexes().take_while(|index| *index < count) {
+                symbols[index].xor(item);
                 candidates.push(index);
             }
         }
@@ -158,49 +160,52 @@ mod tests {
 
     /// Returns the XOR of two sketches of 3,000 records. The first `changed` records differ, and each side
     /// has `unique` extra records that the other lacks.
-    fn subtracted(seed: u64, changed: u32, own: u32) -> Sketch {
-        let mut ours = Sketch::new(seed, 3_000);
-        let mut theirs = Sketch::new(seed, 3_000);
+    fn subtracted_sketch(seed: u64, changed: u32, unique: u32) -> Sketch {
+        let mut local = Sketch::new(seed, 3_000);
+        let mut remote = Sketch::new(seed, 3_000);
         for number in 0..3_000 {
-            ours.add(key(number), b"record");
-            theirs.add(key(number), if number < changed { b"changed" } else { b"record" });
+            local.add(key(number), b"record");
+            remote.add(key(number), if number < changed { b"changed" } else { b"record" });
         }
-        for number in 0..own {
-            ours.add(key(10_000 + number), b"record");
-            theirs.add(key(20_000 + number), b"record");
+        for number in 0..unique {
+            local.add(key(10_000 + number), b"record");
+            remote.add(key(20_000 + number), b"record");
         }
-        assert_eq!(ours.subtract(0, &theirs.encode(0, usize::MAX)), Some(3_000));
-        ours
+        assert_eq!(local.subtract(0, &remote.encode(0, usize::MAX)), Some(3_000));
+        local
     }
 
     #[test]
-    fn a_large_difference_takes_less_than_two_symbols_per_item() {
+    fn large_difference_needs_fewer_than_two_symbols_per_item() {
         for seed in 0..5 {
-            assert_eq!(subtracted(seed, 500, 0).differences(1_700).map(|keys| keys.len()), Some(500));
+            assert_eq!(
+                subtracted_sketch(seed, 500, 0).differing_keys(1_700).map(|keys| keys.len()),
+                Some(500)
+            );
         }
     }
 
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(24))]
         #[test]
-        fn any_prefix_gives_exactly_the_difference_or_nothing(seed: u64, changed in 0..40_u32, own in 0..10_u32) {
-            let sketch = subtracted(seed, changed, own);
+        fn any_prefix_decodes_exact_difference_or_none(seed: u64, changed in 0..40_u32, own in 0..10_u32) {
+            let sketch = subtracted_sketch(seed, changed, own);
             let own_keys = (0..own).flat_map(|number| [10_000 + number, 20_000 + number]);
             let expected: BTreeSet<Key> = (0..changed).chain(own_keys).map(key).collect();
             for count in [1, 8, 32, 128] {
-                prop_assert!(sketch.differences(count).is_none_or(|keys| keys == expected));
+                prop_assert!(sketch.differing_keys(count).is_none_or(|keys| keys == expected));
             }
-            prop_assert_eq!(sketch.differences(3_000), Some(expected));
+            prop_assert_eq!(sketch.differing_keys(3_000), Some(expected));
         }
     }
 
     proptest! {
         #[test]
-        fn arbitrary_symbols_never_panic(first in 0..20_usize, symbols: Vec<[u8; SYMBOL_BYTES]>, rest in 0..2_usize) {
+        fn fuzz_arbitrary_symbols_never_panic(first in 0..20_usize, symbols: Vec<[u8; SYMBOL_BYTES]>, rest in 0..2_usize) {
             let mut sketch = Sketch::new(1, 16);
             let bytes = [symbols.concat(), vec![0; rest]].concat();
             if let Some(count) = sketch.subtract(first, &bytes) {
-                sketch.differences(first + count);
+                sketch.differing_keys(first + count);
             }
         }
     }

@@ -15,7 +15,7 @@ use crate::fetch::FetchError;
 impl Shared {
     /// Receives `partition` from peer `from` and merges its records. Returns the dots of the transferred
     /// writes to confirm.
-    pub(crate) async fn transfer(
+    pub(crate) async fn receive_partition(
         &self,
         from: ReplicaId,
         partition: Partition,
@@ -23,18 +23,18 @@ impl Shared {
         let node = self.member(from).ok_or(FetchError::Unknown(from))?;
         let mut client = self.client(&node);
         let stall_ms = self.config.transfer_stall_ms;
-        let stall = Duration::from_millis(stall_ms);
-        let slow = |_| FetchError::Slow(stall_ms);
+        let stall_timeout = Duration::from_millis(stall_ms);
+        let timeout_error = |_| FetchError::Slow(stall_ms);
         let mut incoming = TransferIn::new(&*self.replica, partition);
         // Without a sketch, use the plain `Transfer` RPC, which sends all records. Older releases support
         // only that RPC.
         let first = match self.supports_recovery(from) {
-            true => incoming.sketch(self.env.rng.with(|rng| rng.random())).await?,
+            true => incoming.build_sketch(self.env.rng.with(|rng| rng.random())).await?,
             false => None,
         };
         let (requests, queue) = futures::channel::mpsc::unbounded();
         let send = |request: pb::ReconcileRequest| {
-            self.sent.add_repair(&request);
+            self.sent_bytes.add_repair_message(&request);
             // Ignore the error: if the stream has ended, reading the next chunk reports the cause.
             let _ = requests.unbounded_send(request);
         };
@@ -42,21 +42,22 @@ impl Shared {
         let opened = match first {
             Some(first) => {
                 send(pb::ReconcileRequest { caller, ..first });
-                tokio::time::timeout(stall, client.reconcile(queue)).await
+                tokio::time::timeout(stall_timeout, client.reconcile(queue)).await
             }
             None => {
                 let request = pb::TransferRequest { caller, partition: partition.0.into() };
-                tokio::time::timeout(stall, client.transfer(request)).await
+                tokio::time::timeout(stall_timeout, client.transfer(request)).await
             }
         };
-        let mut chunks = opened.map_err(slow)??.into_inner();
+        let mut chunks = opened.map_err(timeout_error)??.into_inner();
         loop {
-            let chunk = tokio::time::timeout(stall, chunks.message()).await.map_err(slow)??;
+            let chunk =
+                tokio::time::timeout(stall_timeout, chunks.message()).await.map_err(timeout_error)??;
             let chunk = chunk.ok_or(FetchError::Incomplete)?;
-            incoming.respond_to(&chunk).into_iter().for_each(send);
-            if let Some(brought) = incoming.take(chunk).await? {
+            incoming.requested_symbols(&chunk).into_iter().for_each(send);
+            if let Some(dots_to_confirm) = incoming.merge_chunk(chunk).await? {
                 sojourn_base::debug!(peer = %from, partition = partition.0, "received a partition");
-                return Ok(brought);
+                return Ok(dots_to_confirm);
             }
         }
     }
@@ -64,33 +65,33 @@ impl Shared {
     /// Returns the stream of chunks for an outgoing transfer. Chunks are produced only as fast as the
     /// receiver reads them. `requests` carries further sketch symbols, if the receiver uses the `Reconcile`
     /// RPC.
-    pub(crate) fn transfer_out(
+    pub(crate) fn outgoing_chunks(
         &self,
         outgoing: TransferOut,
         requests: Option<Streaming<pb::ReconcileRequest>>,
     ) -> impl Stream<Item = Result<pb::TransferChunk, Status>> + Send + 'static + use<> {
-        let stall = Duration::from_millis(self.config.transfer_stall_ms);
+        let stall_timeout = Duration::from_millis(self.config.transfer_stall_ms);
         let chunks = futures::stream::try_unfold(
             (outgoing, requests),
             move |(mut outgoing, mut requests)| async move {
                 if let Some(requests) = requests.as_mut().filter(|_| outgoing.awaits_symbols()) {
-                    let request = tokio::time::timeout(stall, requests.message()).await;
+                    let request = tokio::time::timeout(stall_timeout, requests.message()).await;
                     let request = request.map_err(|_| {
                         Status::deadline_exceeded(
                             "the requested reconciliation symbols did not arrive in time",
                         )
                     })??;
                     outgoing
-                        .take(&request.unwrap_or_default())
+                        .handle_request(&request.unwrap_or_default())
                         .map_err(|it| Status::invalid_argument(it.to_string()))?;
                 }
                 let chunk = outgoing.next().await.map_err(|error| Status::unavailable(error.to_string()))?;
                 Ok(chunk.map(|chunk| (chunk, (outgoing, requests))))
             },
         );
-        let sent = self.sent.clone();
+        let sent = self.sent_bytes.clone();
         chunks.inspect(move |chunk: &Result<pb::TransferChunk, Status>| {
-            chunk.iter().for_each(|it| sent.add_repair(it))
+            chunk.iter().for_each(|it| sent.add_repair_message(it))
         })
     }
 }

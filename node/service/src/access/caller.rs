@@ -7,9 +7,9 @@ use std::sync::atomic::Ordering;
 use sojourn_base::status::{Failure, Reason};
 
 use super::grants::Quota;
-use super::methods::audited;
-use super::usage::Usage;
-use super::{Access, Counted, DONE, Grants, Role, printable};
+use super::methods::audited_method_name;
+use super::usage::ClientUsage;
+use super::{Access, ConcurrencyGuard, Grants, OUTCOME_OK, Role, sanitize_namespace};
 use crate::audit::Entry;
 
 /// The sender of a request, with access to the grants and limits that apply to it.
@@ -17,15 +17,15 @@ use crate::audit::Entry;
 pub struct Caller {
     pub(super) access: Arc<Access>,
     /// The client's name, or `None` if the sender is another node or this process.
-    pub(super) client: Option<Arc<str>>,
-    pub(super) usage: Option<Arc<Usage>>,
+    pub(super) client_name: Option<Arc<str>>,
+    pub(super) usage: Option<Arc<ClientUsage>>,
 }
 
 impl Caller {
     /// Returns the client's name, or `None` if the sender is another node or this process.
     #[must_use]
     pub fn name(&self) -> Option<&str> {
-        self.client.as_deref()
+        self.client_name.as_deref()
     }
 
     /// Checks that the client has `role` in `namespace`, and counts the request against its rate limit.
@@ -33,67 +33,70 @@ impl Caller {
     /// # Errors
     /// Fails if the grant is missing or the rate limit is exceeded.
     pub fn admit(&self, method: &str, role: Role, namespace: &str) -> Result<(), Failure> {
-        let Some((client, grants)) = self.judged() else { return Ok(()) };
+        let Some((client, grants)) = self.client_and_grants() else { return Ok(()) };
         self.check_grant(client, &grants, method, role, namespace)?;
         self.check_rate(client, &grants)
     }
 
     /// Counts a request that needs no role against the client's rate limit. Fails if the limit is exceeded.
     pub fn throttle(&self) -> Result<(), Failure> {
-        self.judged().map_or(Ok(()), |(client, grants)| self.check_rate(client, &grants))
+        self.client_and_grants().map_or(Ok(()), |(client, grants)| self.check_rate(client, &grants))
     }
 
     fn check_rate(&self, client: &str, grants: &Grants) -> Result<(), Failure> {
-        let (Some(usage), Some(most)) = (&self.usage, grants.calls_per_second_max(client)) else {
+        let (Some(usage), Some(limit)) = (&self.usage, grants.calls_per_second_max(client)) else {
             return Ok(());
         };
-        usage.requests.try_acquire(self.access.clock.monotonic(), most, 1).map_err(|wait| {
+        usage.request_limiter.try_acquire(self.access.clock.monotonic(), limit, 1).map_err(|wait| {
             let message =
-                format!("{client} exceeded its rate limit of {most} requests per second on this node");
-            Failure::new(Reason::TooManyCalls, message).with("limit", most).retry_after(wait)
+                format!("{client} exceeded its rate limit of {limit} requests per second on this node");
+            Failure::new(Reason::TooManyCalls, message).with("limit", limit).retry_after(wait)
         })
     }
 
     /// Charges the commands that a script has already run to the client's rate limit. This never fails,
     /// because rejecting a command would abort the script halfway.
-    pub fn debit(&self, requests: u64) {
-        let limit = self.judged().and_then(|(client, grants)| grants.calls_per_second_max(client));
-        if let (Some(usage), Some(most)) = (&self.usage, limit) {
-            usage.requests.debit(self.access.clock.monotonic(), most, requests);
+    pub fn charge_requests(&self, requests: u64) {
+        let limit = self.client_and_grants().and_then(|(client, grants)| grants.calls_per_second_max(client));
+        if let (Some(usage), Some(per_second)) = (&self.usage, limit) {
+            usage.request_limiter.debit(self.access.clock.monotonic(), per_second, requests);
         }
     }
 
     /// Returns whether the client has `role` in `namespace`. The check is neither rate limited nor audited.
     pub fn has_role(&self, role: Role, namespace: &str) -> bool {
-        self.judged().is_none_or(|(client, grants)| grants.allows(client, role, Some(namespace)))
+        self.client_and_grants().is_none_or(|(client, grants)| grants.allows(client, role, Some(namespace)))
     }
 
     /// Returns the namespaces in which the client has `role`, and whether that list is complete. The list is
     /// incomplete if a grant uses a wildcard or the caller is unrestricted.
-    pub fn namespaces(&self, role: Role) -> (BTreeSet<String>, bool) {
-        self.judged().map_or((BTreeSet::new(), false), |(client, grants)| grants.namespaces(client, role))
+    pub fn granted_namespaces(&self, role: Role) -> (BTreeSet<String>, bool) {
+        self.client_and_grants()
+            .map_or((BTreeSet::new(), false), |(client, grants)| grants.granted_namespaces(client, role))
     }
 
     /// Waits until the client no longer has `role` in `namespace`, and returns the resulting error.
-    pub(crate) async fn until_denied(&self, method: &str, role: Role, namespace: &str) -> Failure {
-        self.access.until(|| self.require(method, role, namespace).err()).await
+    pub(crate) async fn wait_until_denied(&self, method: &str, role: Role, namespace: &str) -> Failure {
+        self.access.wait_for_grants(|| self.require_role(method, role, namespace).err()).await
     }
 
     /// Counts a new Redis connection until the returned guard is dropped. Fails if the client has reached its
     /// connection limit.
-    pub fn connect(&self) -> Result<Option<Counted>, Failure> {
-        let Some(((client, grants), usage)) = self.judged().zip(self.usage.as_ref()) else { return Ok(None) };
+    pub fn acquire_redis_connection(&self) -> Result<Option<ConcurrencyGuard>, Failure> {
+        let Some(((client, grants), usage)) = self.client_and_grants().zip(self.usage.as_ref()) else {
+            return Ok(None);
+        };
         // Count the connection even if there is no limit, because a reload of the grants may add one.
-        let most = grants.connections_max(client).unwrap_or(u32::MAX);
-        usage.redis_connections.add(most).map(Some).ok_or_else(|| {
-            let message = format!("{client} has reached its limit of {most} Redis connections to this node");
+        let limit = grants.connections_max(client).unwrap_or(u32::MAX);
+        usage.redis_connections.try_acquire(limit).map(Some).ok_or_else(|| {
+            let message = format!("{client} has reached its limit of {limit} Redis connections to this node");
             Failure::new(Reason::TooManyCalls, message)
         })
     }
 
     /// Checks that the client has `role` in `namespace`, without counting a request against its rate limit.
-    pub fn require(&self, method: &str, role: Role, namespace: &str) -> Result<(), Failure> {
-        let Some((client, grants)) = self.judged() else { return Ok(()) };
+    pub fn require_role(&self, method: &str, role: Role, namespace: &str) -> Result<(), Failure> {
+        let Some((client, grants)) = self.client_and_grants() else { return Ok(()) };
         self.check_grant(client, &grants, method, role, namespace)
     }
 
@@ -108,19 +111,20 @@ impl Caller {
         if grants.allows(client, role, Some(namespace)) {
             return Ok(());
         }
-        Err(self.access.refused(client, method, role, Some(namespace)))
+        Err(self.access.deny(client, method, role, Some(namespace)))
     }
 
     /// Counts a waiting request against the client's in-flight limit, if it has one, until the returned guard
     /// is dropped.
-    pub(crate) fn enter(&self) -> Result<Option<Counted>, Failure> {
-        let Some((client, grants)) = self.judged() else { return Ok(None) };
-        let Some((usage, most)) = self.usage.as_ref().zip(grants.calls_under_way_max(client)) else {
+    pub(crate) fn acquire_in_flight_slot(&self) -> Result<Option<ConcurrencyGuard>, Failure> {
+        let Some((client, grants)) = self.client_and_grants() else { return Ok(None) };
+        let Some((usage, limit)) = self.usage.as_ref().zip(grants.in_flight_requests_max(client)) else {
             return Ok(None);
         };
-        usage.in_flight.add(most).map(Some).ok_or_else(|| {
-            let message = format!("{client} has reached its limit of {most} in-flight requests on this node");
-            Failure::new(Reason::TooManyCalls, message).with("limit", most)
+        usage.in_flight.try_acquire(limit).map(Some).ok_or_else(|| {
+            let message =
+                format!("{client} has reached its limit of {limit} in-flight requests on this node");
+            Failure::new(Reason::TooManyCalls, message).with("limit", limit)
         })
     }
 
@@ -129,19 +133,26 @@ impl Caller {
     ///
     /// # Errors
     /// Fails with `NAMESPACE_FULL` if the namespace has reached its quota.
-    pub fn admit_session(&self, namespace: &str, held: impl FnOnce() -> (u64, u64)) -> Result<(), Failure> {
-        let Some((client, grants)) = self.judged() else { return Ok(()) };
+    pub fn admit_session(
+        &self,
+        namespace: &str,
+        current_usage: impl FnOnce() -> (u64, u64),
+    ) -> Result<(), Failure> {
+        let Some((client, grants)) = self.client_and_grants() else { return Ok(()) };
         let Some(Quota { sessions_max, bytes_max, .. }) = grants.quota(namespace) else { return Ok(()) };
-        let (sessions, bytes) = held();
-        let full = [("sessions", sessions, sessions_max), ("bytes", bytes, bytes_max)];
-        let full = full.into_iter().find(|(_, held, most)| most.is_some_and(|most| *held >= most));
-        let Some((what, held, Some(most))) = full else { return Ok(()) };
-        let namespace = printable(namespace);
+        let (sessions, bytes) = current_usage();
+        let quotas = [("sessions", sessions, sessions_max), ("bytes", bytes, bytes_max)];
+        let quotas = quotas
+            .into_iter()
+            .find(|(_, current_usage, limit)| limit.is_some_and(|limit| *current_usage >= limit));
+        let Some((unit, current_usage, Some(limit))) = quotas else { return Ok(()) };
+        let namespace = sanitize_namespace(namespace);
         let message = format!(
-            "namespace {namespace} has reached its quota on this node: it has {held} {what}, and the limit \
-             is {most}"
+            "namespace {namespace} has reached its quota on this node: it has {current_usage} {unit}, and the limit \
+             is {limit}"
         );
-        let failure = Failure::new(Reason::NamespaceFull, message).with("limit", most).with("actual", held);
+        let failure =
+            Failure::new(Reason::NamespaceFull, message).with("limit", limit).with("actual", current_usage);
         self.access.record_denial(client, "Create", namespace, failure.reason().as_str());
         Err(failure)
     }
@@ -151,30 +162,57 @@ impl Caller {
     ///
     /// # Errors
     /// Fails if the audit log cannot be written and `audit.on_failure` is `refuse`.
-    pub fn begin(&self, method: &str, namespace: &str) -> Result<Option<Entry>, Failure> {
-        let (Some(audit), Some(method)) = (&self.access.audit, audited(method)) else { return Ok(None) };
+    pub fn begin_audit(&self, method: &str, namespace: &str) -> Result<Option<Entry>, Failure> {
+        let (Some(audit), Some(method)) = (&self.access.audit, audited_method_name(method)) else {
+            return Ok(None);
+        };
         audit.admit()?;
-        let client = self.client.as_deref().unwrap_or_default().to_owned();
-        let (method, namespace) = (method.to_owned(), printable(namespace).to_owned());
+        let client = self.client_name.as_deref().unwrap_or_default().to_owned();
+        let method = method.to_owned();
+        let namespace = sanitize_namespace(namespace).to_owned();
         Ok(Some(Entry { client, method, namespace, ..Entry::default() }))
     }
 
     /// Writes the audit entry of a completed request. `error_reason` is `None` if the request succeeded.
-    pub fn ended(&self, entry: Option<Entry>, failed: Option<&str>) {
+    pub fn finish_audit(&self, entry: Option<Entry>, error_reason: Option<&str>) {
         if let Some(entry) = entry {
-            self.access.record(Entry { outcome: failed.unwrap_or(DONE).to_owned(), ..entry });
+            self.access.record_audit_entry(Entry {
+                outcome: error_reason.unwrap_or(OUTCOME_OK).to_owned(),
+                ..entry
+            });
         }
     }
 
     /// Returns whether list responses may show `namespace` to the client.
     #[must_use]
-    pub fn sees(&self, namespace: &str) -> bool {
-        self.judged().is_none_or(|(client, grants)| grants.sees(client, namespace))
+    pub fn can_see_namespace(&self, namespace: &str) -> bool {
+        self.client_and_grants().is_none_or(|(client, grants)| grants.can_see_namespace(client, namespace))
     }
 
     /// Returns the client's name and the current grants, or `None` if the caller is unrestricted.
-    fn judged(&self) -> Option<(&str, Arc<Grants>)> {
-        let client = self.client.as_deref().filter(|_| self.access.has_grants.load(Ordering::Acquire))?;
+    fn client_and_grants(&self) -> Option<(&str, Arc<Grants>)> {
+        let client =
+            self.client_name.as_deref().filter(|_| self.access.has_grants.load(Ordering::Acquire))?;
         Some((client, self.access.grants.read().clone()?))
+    }
+}
+
+impl Caller {
+    #[deprecated(note = "renamed to `begin_audit`")]
+    #[doc(hidden)]
+    pub fn begin(&self, method: &str, namespace: &str) -> Result<Option<Entry>, Failure> {
+        self.begin_audit(method, namespace)
+    }
+
+    #[deprecated(note = "renamed to `finish_audit`")]
+    #[doc(hidden)]
+    pub fn ended(&self, entry: Option<Entry>, error_reason: Option<&str>) {
+        self.finish_audit(entry, error_reason)
+    }
+
+    #[deprecated(note = "renamed to `can_see_namespace`")]
+    #[doc(hidden)]
+    pub fn sees(&self, namespace: &str) -> bool {
+        self.can_see_namespace(namespace)
     }
 }

@@ -10,7 +10,7 @@ use sojourn_base::security::identity::valid_name;
 use super::methods::Role;
 
 /// The name that matches every client or every namespace.
-const EVERYBODY: &str = "*";
+const WILDCARD: &str = "*";
 
 /// The maximum total number of grants, limits and quotas in the file.
 const ENTRIES_MAX: usize = 10_000;
@@ -34,11 +34,11 @@ pub enum GrantsError {
 /// The TOML structure of the grants file.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct File {
+struct GrantsFile {
     #[serde(default)]
     grant: Vec<Grant>,
     #[serde(default)]
-    limit: Vec<Limit>,
+    limit: Vec<ClientLimits>,
     #[serde(default)]
     quota: Vec<Quota>,
 }
@@ -56,7 +56,7 @@ struct Grant {
 /// A `[[limit]]` entry, which limits a client's requests and connections on each node.
 #[derive(Default, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Limit {
+struct ClientLimits {
     client: String,
     calls_per_second_max: Option<u32>,
     calls_under_way_max: Option<u32>,
@@ -77,7 +77,7 @@ pub(super) struct Quota {
 #[derive(Default)]
 pub struct Grants {
     by_client: BTreeMap<String, Vec<Grant>>,
-    limits: BTreeMap<String, Limit>,
+    limits: BTreeMap<String, ClientLimits>,
     quotas: BTreeMap<String, Quota>,
 }
 
@@ -99,7 +99,7 @@ impl Grants {
     /// # Errors
     /// Fails if the text is invalid. The error names the offending line or entry.
     pub fn parse(text: &str) -> Result<Self, GrantsError> {
-        let file: File = sojourn_base::toml_file::parse(text)?;
+        let file: GrantsFile = sojourn_base::toml_file::parse(text)?;
         if file.grant.len() + file.limit.len() + file.quota.len() > ENTRIES_MAX {
             let detail = format!("the file has more than {ENTRIES_MAX} grants, limits and quotas");
             return Err(ConfigError::Malformed { line: 1, detail }.into());
@@ -112,16 +112,16 @@ impl Grants {
         for (number, limit) in (1..).zip(file.limit) {
             limit.validate(number)?;
             let earlier = grants.limits.remove(&limit.client).unwrap_or_default();
-            grants.limits.insert(limit.client.clone(), limit.or(&earlier));
+            grants.limits.insert(limit.client.clone(), limit.with_fallback(&earlier));
         }
         for (number, quota) in (1..).zip(file.quota) {
             let namespace = &quota.namespace;
-            if namespace != EVERYBODY && !valid_name(namespace) {
+            if namespace != WILDCARD && !valid_name(namespace) {
                 let allowed = "a namespace name, or \"*\" to set the default quota for all other namespaces";
-                return Err(invalid("quota", number, "namespace", namespace, allowed));
+                return Err(invalid_entry_error("quota", number, "namespace", namespace, allowed));
             }
             if quota.sessions_max.is_none() && quota.bytes_max.is_none() {
-                return Err(invalid(
+                return Err(invalid_entry_error(
                     "quota",
                     number,
                     "sessions_max",
@@ -141,18 +141,19 @@ impl Grants {
     /// enough.
     #[must_use]
     pub fn allows(&self, client: &str, role: Role, namespace: Option<&str>) -> bool {
-        self.of(client).any(|grant| {
-            grant.roles.iter().any(|held| held.includes(role))
+        self.grants_for(client).any(|grant| {
+            grant.roles.iter().any(|granted| granted.includes(role))
                 && namespace.is_none_or(|namespace| {
-                    grant.covers(namespace) || sojourn_model::injected_bug!(TenantsAreNotApart)
+                    grant.matches_namespace(namespace) || sojourn_model::injected_bug!(TenantsAreNotApart)
                 })
         })
     }
 
     /// Returns the namespaces in which `client` is granted `role` by name, and whether that list is complete.
     /// The list is incomplete if any of these grants uses a wildcard.
-    pub(super) fn namespaces(&self, client: &str, role: Role) -> (BTreeSet<String>, bool) {
-        let grants = self.of(client).filter(|grant| grant.roles.iter().any(|held| held.includes(role)));
+    pub(super) fn granted_namespaces(&self, client: &str, role: Role) -> (BTreeSet<String>, bool) {
+        let grants =
+            self.grants_for(client).filter(|grant| grant.roles.iter().any(|granted| granted.includes(role)));
         let (patterns, names): (BTreeSet<_>, _) =
             grants.flat_map(|grant| grant.namespaces.clone()).partition(|name| name.ends_with('*'));
         (names, patterns.is_empty())
@@ -160,53 +161,53 @@ impl Grants {
 
     /// Returns whether `client` has at least one grant.
     #[must_use]
-    pub fn knows(&self, client: &str) -> bool {
-        self.of(client).next().is_some()
+    pub fn has_any_grant(&self, client: &str) -> bool {
+        self.grants_for(client).next().is_some()
     }
 
     /// Returns whether `client` has any role in `namespace`.
     #[must_use]
-    pub fn sees(&self, client: &str, namespace: &str) -> bool {
-        self.of(client).any(|grant| grant.covers(namespace))
+    pub fn can_see_namespace(&self, client: &str, namespace: &str) -> bool {
+        self.grants_for(client).any(|grant| grant.matches_namespace(namespace))
     }
 
     /// Returns the client's rate limit on each node, in requests per second, or `None` if it has no limit.
     #[must_use]
     pub fn calls_per_second_max(&self, client: &str) -> Option<u32> {
-        self.limit(client)?.calls_per_second_max
+        self.limits_for(client)?.calls_per_second_max
     }
 
     /// Returns the client's connection limit on each node, or `None` if it has no per-client limit.
     #[must_use]
     pub fn connections_max(&self, client: &str) -> Option<u32> {
-        self.limit(client)?.connections_max
+        self.limits_for(client)?.connections_max
     }
 
     /// Returns how many of the client's requests may be waiting on each node, or `None` if it has no
     /// per-client limit.
-    pub(super) fn calls_under_way_max(&self, client: &str) -> Option<u32> {
-        self.limit(client)?.calls_under_way_max
+    pub(super) fn in_flight_requests_max(&self, client: &str) -> Option<u32> {
+        self.limits_for(client)?.calls_under_way_max
     }
 
-    fn limit(&self, client: &str) -> Option<&Limit> {
+    fn limits_for(&self, client: &str) -> Option<&ClientLimits> {
         // A client's own entry replaces the wildcard entry as a whole. The two are not merged field by field.
-        self.limits.get(client).or_else(|| self.limits.get(EVERYBODY))
+        self.limits.get(client).or_else(|| self.limits.get(WILDCARD))
     }
 
     /// Returns the per-node quota for `namespace`, falling back to the wildcard quota. Returns `None` if
     /// neither exists.
     pub(super) fn quota(&self, namespace: &str) -> Option<&Quota> {
-        self.quotas.get(namespace).or_else(|| self.quotas.get(EVERYBODY))
+        self.quotas.get(namespace).or_else(|| self.quotas.get(WILDCARD))
     }
 
-    fn of(&self, client: &str) -> impl Iterator<Item = &Grant> {
-        [client, EVERYBODY].into_iter().filter_map(|client| self.by_client.get(client)).flatten()
+    fn grants_for(&self, client: &str) -> impl Iterator<Item = &Grant> {
+        [client, WILDCARD].into_iter().filter_map(|client| self.by_client.get(client)).flatten()
     }
 }
 
-impl Limit {
+impl ClientLimits {
     /// Fills in the limits that this entry leaves unset from an earlier entry for the same client.
-    fn or(self, earlier: &Self) -> Self {
+    fn with_fallback(self, earlier: &Self) -> Self {
         Self {
             calls_per_second_max: self.calls_per_second_max.or(earlier.calls_per_second_max),
             calls_under_way_max: self.calls_under_way_max.or(earlier.calls_under_way_max),
@@ -216,19 +217,19 @@ impl Limit {
     }
 
     fn validate(&self, number: usize) -> Result<(), GrantsError> {
-        check_client("limit", number, &self.client)?;
+        validate_client_name("limit", number, &self.client)?;
         let limits = [
             ("calls_per_second_max", self.calls_per_second_max),
             ("calls_under_way_max", self.calls_under_way_max),
             ("connections_max", self.connections_max),
         ];
-        if let Some((field, _)) = limits.iter().find(|(_, most)| *most == Some(0)) {
+        if let Some((field, _)) = limits.iter().find(|(_, limit)| *limit == Some(0)) {
             let allowed = "1 or more; to block a client, remove its grants instead";
-            return Err(invalid("limit", number, field, "0", allowed));
+            return Err(invalid_entry_error("limit", number, field, "0", allowed));
         }
-        if limits.iter().all(|(_, most)| most.is_none()) {
+        if limits.iter().all(|(_, limit)| limit.is_none()) {
             let allowed = "a number, unless calls_under_way_max or connections_max is set";
-            return Err(invalid("limit", number, "calls_per_second_max", "not set", allowed));
+            return Err(invalid_entry_error("limit", number, "calls_per_second_max", "not set", allowed));
         }
         Ok(())
     }
@@ -236,20 +237,21 @@ impl Limit {
 
 impl Grant {
     fn validate(&self, number: usize) -> Result<(), GrantsError> {
-        check_client("grant", number, &self.client)?;
-        let invalid = |field, actual, allowed| Err(invalid("grant", number, field, actual, allowed));
+        validate_client_name("grant", number, &self.client)?;
+        let invalid =
+            |field, actual, allowed| Err(invalid_entry_error("grant", number, field, actual, allowed));
         if self.roles.is_empty() {
             return invalid("roles", "[]", "at least one of read, app, watch, export, admin, operate");
         }
-        let is_about_sessions = self.roles.iter().any(|role| *role != Role::Operate);
-        if is_about_sessions && self.namespaces.is_empty() {
+        let needs_namespaces = self.roles.iter().any(|role| *role != Role::Operate);
+        if needs_namespaces && self.namespaces.is_empty() {
             return invalid("namespaces", "[]", "at least one namespace, or \"*\" for all namespaces");
         }
-        let is_pattern = |name: &&String| {
+        let is_valid_pattern = |name: &&String| {
             let name = name.strip_suffix('*').unwrap_or(name);
             name.is_empty() || valid_name(name)
         };
-        match self.namespaces.iter().find(|name| name.is_empty() || !is_pattern(name)) {
+        match self.namespaces.iter().find(|name| name.is_empty() || !is_valid_pattern(name)) {
             Some(name) => invalid(
                 "namespaces",
                 name,
@@ -259,25 +261,46 @@ impl Grant {
         }
     }
 
-    fn covers(&self, namespace: &str) -> bool {
+    fn matches_namespace(&self, namespace: &str) -> bool {
         self.namespaces.iter().any(|name| match name.strip_suffix('*') {
-            Some(beginning) => namespace.starts_with(beginning),
+            Some(prefix) => namespace.starts_with(prefix),
             None => name == namespace,
         })
     }
 }
 
-fn check_client(section: &'static str, number: usize, client: &str) -> Result<(), GrantsError> {
-    if client == EVERYBODY || valid_name(client) {
+fn validate_client_name(section: &'static str, number: usize, client: &str) -> Result<(), GrantsError> {
+    if client == WILDCARD || valid_name(client) {
         return Ok(());
     }
     let allowed = "the name in a client's certificate, or \"*\" for all clients";
-    Err(invalid(section, number, "client", client, allowed))
+    Err(invalid_entry_error(section, number, "client", client, allowed))
 }
 
 /// Builds the error for an invalid field. `number` is the entry's position among the entries of `section`,
 /// starting at 1.
-fn invalid(section: &str, number: usize, field: &str, actual: &str, allowed: &str) -> GrantsError {
-    let (field, actual) = (format!("{section} {number}: {field}"), format!("{actual:?}"));
+fn invalid_entry_error(
+    section: &str,
+    number: usize,
+    field: &str,
+    actual: &str,
+    allowed: &str,
+) -> GrantsError {
+    let field = format!("{section} {number}: {field}");
+    let actual = format!("{actual:?}");
     ConfigError::OutOfRange { field, actual, allowed: allowed.to_owned() }.into()
+}
+
+impl Grants {
+    #[deprecated(note = "renamed to `has_any_grant`")]
+    #[doc(hidden)]
+    pub fn knows(&self, client: &str) -> bool {
+        self.has_any_grant(client)
+    }
+
+    #[deprecated(note = "renamed to `can_see_namespace`")]
+    #[doc(hidden)]
+    pub fn sees(&self, client: &str, namespace: &str) -> bool {
+        self.can_see_namespace(client, namespace)
+    }
 }

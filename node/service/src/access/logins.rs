@@ -12,11 +12,11 @@ use parking_lot::Mutex;
 use super::Access;
 
 /// The number of wrong passwords for one address and user after which logins are delayed.
-const FREE_FAILURES: u64 = 5;
-const DELAY: Duration = Duration::from_secs(1);
+const FAILURES_BEFORE_DELAY: u64 = 5;
+const LOGIN_DELAY: Duration = Duration::from_secs(1);
 /// A source's failure count is reset after this long without a failed login.
-const MEMORY: Duration = Duration::from_secs(60);
-const SOURCES_MAX: usize = 4_096;
+const FAILURE_TTL: Duration = Duration::from_secs(60);
+const TRACKED_SOURCES_MAX: usize = 4_096;
 
 /// The key under which failed logins are counted: the kind of login, the remote host and the user.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -41,16 +41,18 @@ impl LoginSource {
 pub(super) struct FailedLogins(Mutex<BTreeMap<LoginSource, (u64, Duration)>>);
 
 impl FailedLogins {
-    fn count(&self, source: &LoginSource, now: Duration) -> u64 {
+    fn recent_failures(&self, source: &LoginSource, now: Duration) -> u64 {
         let failures = self.0.lock().get(source).copied();
-        failures.filter(|(_, at)| now.saturating_sub(*at) < MEMORY).map_or(0, |(count, _)| count)
+        failures
+            .filter(|(_, failed_at)| now.saturating_sub(*failed_at) < FAILURE_TTL)
+            .map_or(0, |(count, _)| count)
     }
 
-    fn add(&self, source: &LoginSource, now: Duration) -> u64 {
-        let count = self.count(source, now) + 1;
+    fn record_failure(&self, source: &LoginSource, now: Duration) -> u64 {
+        let count = self.recent_failures(source, now) + 1;
         let mut sources = self.0.lock();
         sources.insert(source.clone(), (count, now));
-        if sources.len() > SOURCES_MAX
+        if sources.len() > TRACKED_SOURCES_MAX
             && let Some(oldest) =
                 sources.iter().min_by_key(|(_, (_, at))| *at).map(|(source, _)| source.clone())
         {
@@ -64,12 +66,12 @@ impl Access {
     /// Runs the password `check`, after a delay if `source` has failed too often. `check` returns `None` for
     /// a wrong password, which is counted and audited.
     pub async fn log_in<T>(&self, source: LoginSource, check: impl FnOnce() -> Option<T>) -> Option<T> {
-        if self.failed_logins.count(&source, self.clock.monotonic()) >= FREE_FAILURES {
-            tokio::time::sleep(DELAY).await;
+        if self.failed_logins.recent_failures(&source, self.clock.monotonic()) >= FAILURES_BEFORE_DELAY {
+            tokio::time::sleep(LOGIN_DELAY).await;
         }
         let login = check();
         if login.is_none() {
-            let failures = self.failed_logins.add(&source, self.clock.monotonic());
+            let failures = self.failed_logins.record_failure(&source, self.clock.monotonic());
             let LoginSource { method, host, user } = &source;
             // Log exponentially less often, so that an attacker cannot flood the log.
             if failures.is_power_of_two() {

@@ -92,7 +92,7 @@ pub const METHODS: &[(&str, Option<Role>)] = &[
 
 /// The gRPC methods and Redis commands that are audited. An `Update` is audited only if it logs a principal
 /// in or out.
-const AUDITED: [&str; 14] = [
+const AUDITED_METHODS: [&str; 14] = [
     "Create",
     "Update",
     "Rotate",
@@ -110,20 +110,20 @@ const AUDITED: [&str; 14] = [
 ];
 
 /// Returns the method name without its service prefix if the method is audited, and `None` otherwise.
-pub(super) fn audited(path: &str) -> Option<&str> {
-    let name = short(path);
-    AUDITED.contains(&name).then_some(name)
+pub(super) fn audited_method_name(path: &str) -> Option<&str> {
+    let name = short_method_name(path);
+    AUDITED_METHODS.contains(&name).then_some(name)
 }
 
 /// Returns a form of `path` that is safe to write to the audit log. The client controls the path, so anything
 /// other than a known method or `/metrics` is replaced by a placeholder.
-pub(super) fn known_path(path: &str) -> &str {
+pub(super) fn sanitize_path(path: &str) -> &str {
     let is_known = METHODS.iter().any(|(known, _)| *known == path) || path == "/metrics";
     if is_known { path } else { "(other)" }
 }
 
 /// Strips the service prefix from a gRPC method path.
-pub(super) fn short(path: &str) -> &str {
+pub(super) fn short_method_name(path: &str) -> &str {
     path.rsplit('/').next().unwrap_or(path)
 }
 
@@ -131,28 +131,28 @@ pub(super) fn short(path: &str) -> &str {
 /// require [`Role::Operate`].
 #[must_use]
 pub const fn role_of(path: &str) -> Option<Role> {
-    let mut at = 0;
-    while at < METHODS.len() {
-        let (known, role) = METHODS[at];
-        if is_same(known.as_bytes(), path.as_bytes()) {
+    let mut index = 0;
+    while index < METHODS.len() {
+        let (method_path, role) = METHODS[index];
+        if const_bytes_eq(method_path.as_bytes(), path.as_bytes()) {
             return role;
         }
-        at += 1;
+        index += 1;
     }
     Some(Role::Operate)
 }
 
 /// Compares two byte slices. The standard `==` operator cannot be used in a `const fn` yet.
-const fn is_same(one: &[u8], other: &[u8]) -> bool {
-    if one.len() != other.len() {
+const fn const_bytes_eq(left: &[u8], right: &[u8]) -> bool {
+    if left.len() != right.len() {
         return false;
     }
-    let mut at = 0;
-    while at < one.len() {
-        if one[at] != other[at] {
+    let mut index = 0;
+    while index < left.len() {
+        if left[index] != right[index] {
             return false;
         }
-        at += 1;
+        index += 1;
     }
     true
 }
@@ -160,15 +160,21 @@ const fn is_same(one: &[u8], other: &[u8]) -> bool {
 /// Resolves a method name such as `Get` or `SessionService/Get` to its full gRPC path, ignoring case. Returns
 /// `None` if the name is unknown or ambiguous.
 #[must_use]
-pub fn method(name: &str) -> Option<&'static str> {
+pub fn resolve_method(name: &str) -> Option<&'static str> {
     let name = name.trim_start_matches('/').to_ascii_lowercase();
-    let fits = |path: &str| {
+    let is_match = |path: &str| {
         let path = path.trim_start_matches('/').to_ascii_lowercase();
         let rest = path.strip_suffix(&name);
         rest.is_some_and(|rest| rest.is_empty() || rest.ends_with(['/', '.']))
     };
-    let mut found = METHODS.iter().map(|(path, _)| *path).filter(|path| fits(path));
-    found.next().filter(|_| found.next().is_none())
+    let mut candidates = METHODS.iter().map(|(path, _)| *path).filter(|path| is_match(path));
+    candidates.next().filter(|_| candidates.next().is_none())
+}
+
+#[deprecated(note = "renamed to `resolve_method`")]
+#[doc(hidden)]
+pub fn method(name: &str) -> Option<&'static str> {
+    resolve_method(name)
 }
 
 #[cfg(test)]
@@ -176,13 +182,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn methods_are_found_by_short_names() {
-        assert_eq!(method("get"), Some("/sojourn.session.v1.SessionService/Get"));
+    fn resolves_methods_by_short_name() {
+        assert_eq!(resolve_method("get"), Some("/sojourn.session.v1.SessionService/Get"));
         assert_eq!(
-            method("DirectoryService/Receipt"),
+            resolve_method("DirectoryService/Receipt"),
             Some("/sojourn.directory.v1.DirectoryService/Receipt")
         );
-        assert_eq!(method("/grpc.health.v1.Health/Check"), Some("/grpc.health.v1.Health/Check"));
-        assert_eq!((method("Receipt"), method("et"), method("")), (None, None, None));
+        assert_eq!(resolve_method("/grpc.health.v1.Health/Check"), Some("/grpc.health.v1.Health/Check"));
+        assert_eq!((resolve_method("Receipt"), resolve_method("et"), resolve_method("")), (None, None, None));
     }
 }

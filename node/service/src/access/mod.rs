@@ -20,23 +20,28 @@ use tokio::sync::watch;
 pub use caller::Caller;
 pub use grants::{Grants, GrantsError};
 pub use logins::LoginSource;
-pub use methods::{METHODS, Role, method, role_of};
-pub use usage::Counted;
+pub use methods::{METHODS, Role, resolve_method, role_of};
+pub use usage::ConcurrencyGuard;
+
+// Former names of the items above.
+#[allow(deprecated, reason = "released paths keep working")]
+#[doc(hidden)]
+pub use self::methods::method;
 
 use self::logins::FailedLogins;
-use self::methods::{known_path, short};
-use self::usage::Usage;
+use self::methods::{sanitize_path, short_method_name};
+use self::usage::ClientUsage;
 use crate::audit::{Audit, Entry};
 
 /// The maximum number of clients whose usage is tracked. When it is exceeded, all usage counters are reset.
-const CLIENTS_MAX: usize = 10_000;
+const TRACKED_CLIENTS_MAX: usize = 10_000;
 
 /// How many denied requests of one client are audited in a burst, before the rate drops to one per second.
 /// Without a limit, a client with no grants could flood the audit log until rotation deleted its history.
 const DENIAL_LINES_BURST: u64 = 1_000;
 
 /// The outcome that the audit log records for a successful request.
-const DONE: &str = "OK";
+const OUTCOME_OK: &str = "OK";
 
 /// A node's access control state: the current grants, each client's usage, and the audit log.
 pub struct Access {
@@ -45,8 +50,8 @@ pub struct Access {
     /// because grants can be replaced but not removed.
     has_grants: AtomicBool,
     /// Signaled when the grants are replaced, to wake the streams and connections that depend on them.
-    renewals: watch::Sender<()>,
-    usages: Mutex<HashMap<Arc<str>, Arc<Usage>>>,
+    grants_changed: watch::Sender<()>,
+    usage_by_client: Mutex<HashMap<Arc<str>, Arc<ClientUsage>>>,
     failed_logins: FailedLogins,
     audit: Option<Arc<Audit>>,
     clock: Arc<dyn Clock>,
@@ -62,8 +67,8 @@ impl Access {
         Arc::new(Self {
             grants,
             has_grants,
-            renewals: watch::Sender::new(()),
-            usages: Mutex::default(),
+            grants_changed: watch::Sender::new(()),
+            usage_by_client: Mutex::default(),
             failed_logins: FailedLogins::default(),
             audit,
             clock,
@@ -71,23 +76,27 @@ impl Access {
     }
 
     /// Replaces the grants. The new grants apply immediately, including to open streams and connections.
-    pub fn renew(&self, grants: Grants) {
+    pub fn replace_grants(&self, grants: Grants) {
         *self.grants.write() = Some(Arc::new(grants));
         self.has_grants.store(true, Ordering::Release);
-        self.renewals.send_replace(());
-        self.record(Entry { method: "grants".to_owned(), outcome: DONE.to_owned(), ..Entry::default() });
+        self.grants_changed.send_replace(());
+        self.record_audit_entry(Entry {
+            method: "grants".to_owned(),
+            outcome: OUTCOME_OK.to_owned(),
+            ..Entry::default()
+        });
     }
 
-    fn record(&self, entry: Entry) {
+    fn record_audit_entry(&self, entry: Entry) {
         if let Some(audit) = &self.audit {
             audit.record(entry);
         }
     }
 
     /// Audits a denied request, and returns its `NOT_GRANTED` error.
-    fn refused(&self, client: &str, method: &str, role: Role, namespace: Option<&str>) -> Failure {
-        let namespace = namespace.map(printable);
-        let failure = refused(client, role, namespace);
+    fn deny(&self, client: &str, method: &str, role: Role, namespace: Option<&str>) -> Failure {
+        let namespace = namespace.map(sanitize_namespace);
+        let failure = not_granted_error(client, role, namespace);
         self.record_denial(client, method, namespace.unwrap_or_default(), failure.reason().as_str());
         failure
     }
@@ -95,16 +104,16 @@ impl Access {
     fn record_denial(&self, client: &str, method: &str, namespace: &str, outcome: &str) {
         let Some(audit) = &self.audit else { return };
         if self
-            .usage(&client.into())
-            .denials
+            .client_usage(&client.into())
+            .denial_log_limiter
             .try_acquire(self.clock.monotonic(), 1, DENIAL_LINES_BURST)
             .is_err()
         {
-            return audit.omit_denial();
+            return audit.count_omitted_denial();
         }
         audit.record(Entry {
             client: client.to_owned(),
-            method: short(method).to_owned(),
+            method: short_method_name(method).to_owned(),
             namespace: namespace.to_owned(),
             outcome: outcome.to_owned(),
             ..Entry::default()
@@ -112,24 +121,24 @@ impl Access {
     }
 
     /// Runs `check` now and after each change to the grants, and returns its first `Some` result.
-    async fn until<T>(&self, check: impl Fn() -> Option<T>) -> T {
+    async fn wait_for_grants<T>(&self, check: impl Fn() -> Option<T>) -> T {
         // Subscribe before the first check, so that a change between the check and the wait is not missed.
-        let mut renewals = self.renewals.subscribe();
+        let mut changes = self.grants_changed.subscribe();
         loop {
             if let Some(result) = check() {
                 return result;
             }
             // `self` holds the sender, so this cannot fail.
-            let _ = renewals.changed().await;
+            let _ = changes.changed().await;
         }
     }
 
     /// Waits until a client loses its last grant. A client that never had a grant stays connected, so that it
     /// can receive the error that explains the denial.
-    pub async fn until_revoked(&self, client: &str) {
-        let is_known = || self.grants.read().as_ref().is_none_or(|grants| grants.knows(client));
-        self.until(|| is_known().then_some(())).await;
-        self.until(|| (!is_known()).then_some(())).await;
+    pub async fn wait_until_revoked(&self, client: &str) {
+        let has_grant = || self.grants.read().as_ref().is_none_or(|grants| grants.has_any_grant(client));
+        self.wait_for_grants(|| has_grant().then_some(())).await;
+        self.wait_for_grants(|| (!has_grant()).then_some(())).await;
     }
 
     /// Returns the `Caller` for a TLS peer identity. Other nodes are unrestricted, as are in-process
@@ -138,7 +147,7 @@ impl Access {
         match identity {
             Some(PeerIdentity::Client { name }) => self.client(name),
             Some(PeerIdentity::Node { .. }) | None => {
-                Caller { access: self.clone(), client: None, usage: None }
+                Caller { access: self.clone(), client_name: None, usage: None }
             }
         }
     }
@@ -146,13 +155,13 @@ impl Access {
     /// Returns the `Caller` for the client with this name.
     pub fn client(self: &Arc<Self>, name: &str) -> Caller {
         let client: Arc<str> = name.into();
-        let usage = self.grants.read().is_some().then(|| self.usage(&client));
-        Caller { access: self.clone(), client: Some(client), usage }
+        let usage = self.grants.read().is_some().then(|| self.client_usage(&client));
+        Caller { access: self.clone(), client_name: Some(client), usage }
     }
 
-    fn usage(&self, client: &Arc<str>) -> Arc<Usage> {
-        let mut usages = self.usages.lock();
-        if usages.len() >= CLIENTS_MAX && !usages.contains_key(client) {
+    fn client_usage(&self, client: &Arc<str>) -> Arc<ClientUsage> {
+        let mut usages = self.usage_by_client.lock();
+        if usages.len() >= TRACKED_CLIENTS_MAX && !usages.contains_key(client) {
             usages.clear();
         }
         usages.entry(client.clone()).or_default().clone()
@@ -178,27 +187,35 @@ impl Access {
         let role = role_of(path);
         match role {
             Some(Role::Operate) if !grants.allows(name, Role::Operate, None) => {
-                Err(self.refused(name, known_path(path), Role::Operate, None))
+                Err(self.deny(name, sanitize_path(path), Role::Operate, None))
             }
-            _ if grants.knows(name) => Ok(()),
-            role => Err(self.refused(name, known_path(path), role.unwrap_or(Role::Operate), None)),
+            _ if grants.has_any_grant(name) => Ok(()),
+            role => Err(self.deny(name, sanitize_path(path), role.unwrap_or(Role::Operate), None)),
         }
     }
 }
 
 /// Returns a form of `namespace` that is safe to put in errors and audit lines. The name has not been
 /// validated yet, so it could be huge, or a secret in the wrong field.
-fn printable(namespace: &str) -> &str {
+fn sanitize_namespace(namespace: &str) -> &str {
     if namespace.is_empty() || valid_name(namespace) { namespace } else { "(invalid)" }
 }
 
-fn refused(client: &str, role: Role, namespace: Option<&str>) -> Failure {
-    let place = namespace.map_or_else(String::new, |namespace| format!(" in namespace {namespace}"));
-    let message = format!("client {client} has not been granted the {} role{place}", role.name());
+fn not_granted_error(client: &str, role: Role, namespace: Option<&str>) -> Failure {
+    let scope = namespace.map_or_else(String::new, |namespace| format!(" in namespace {namespace}"));
+    let message = format!("client {client} has not been granted the {} role{scope}", role.name());
     let failure = Failure::new(Reason::NotGranted, message).with("client", client).with("role", role.name());
     match namespace {
         Some(namespace) => failure.with("namespace", namespace),
         None => failure,
+    }
+}
+
+impl Access {
+    #[deprecated(note = "renamed to `replace_grants`")]
+    #[doc(hidden)]
+    pub fn renew(&self, grants: Grants) {
+        self.replace_grants(grants)
     }
 }
 

@@ -6,7 +6,7 @@ use sojourn_proto::FILE_DESCRIPTOR_SET;
 
 use super::*;
 
-const FILE: &str = r#"
+const GRANTS_FILE: &str = r#"
     [[grant]]
     client = "shop"
     namespaces = ["shop", "cart-*"]
@@ -21,9 +21,9 @@ const FILE: &str = r#"
     calls_per_second_max = 3
 "#;
 
-struct Still;
+struct FrozenClock;
 
-impl Clock for Still {
+impl Clock for FrozenClock {
     fn monotonic(&self) -> Duration {
         Duration::from_secs(7)
     }
@@ -33,40 +33,43 @@ impl Clock for Still {
     }
 }
 
-fn access(text: &str) -> Arc<Access> {
-    Access::new(Some(Grants::parse(text).unwrap()), None, Arc::new(Still))
+fn access_with_grants(text: &str) -> Arc<Access> {
+    Access::new(Some(Grants::parse(text).unwrap()), None, Arc::new(FrozenClock))
 }
 
 #[test]
-fn a_client_may_do_what_it_is_granted_and_nothing_else() {
-    let access = access(FILE);
-    let may = |client: &str, role, namespace| access.client(client).admit("Get", role, namespace).is_ok();
-    assert!(may("shop", Role::App, "shop") && may("shop", Role::Read, "cart-eu"));
-    assert!(!may("shop", Role::Admin, "shop") && !may("shop", Role::App, "bank"));
-    assert!(!may("ops", Role::Read, "shop") && !may("stranger", Role::Read, "shop"));
-    assert!(access.client("shop").sees("cart-") && !access.client("shop").sees("bank"));
+fn allows_only_granted_roles_and_namespaces() {
+    let access = access_with_grants(GRANTS_FILE);
+    let is_allowed =
+        |client: &str, role, namespace| access.client(client).admit("Get", role, namespace).is_ok();
+    assert!(is_allowed("shop", Role::App, "shop") && is_allowed("shop", Role::Read, "cart-eu"));
+    assert!(!is_allowed("shop", Role::Admin, "shop") && !is_allowed("shop", Role::App, "bank"));
+    assert!(!is_allowed("ops", Role::Read, "shop") && !is_allowed("stranger", Role::Read, "shop"));
+    assert!(
+        access.client("shop").can_see_namespace("cart-") && !access.client("shop").can_see_namespace("bank")
+    );
     assert!(access.caller(None).admit("Get", Role::Admin, "bank").is_ok(), "this process itself");
-    let refused = access.client("shop").admit("Get", Role::Export, "shop").unwrap_err();
-    assert_eq!((refused.reason(), refused.fact("role")), (Reason::NotGranted, Some("export")));
+    let denial = access.client("shop").admit("Get", Role::Export, "shop").unwrap_err();
+    assert_eq!((denial.reason(), denial.metadata_value("role")), (Reason::NotGranted, Some("export")));
 }
 
 #[test]
-fn what_is_of_no_namespace_is_for_operators_and_strangers_call_nothing() {
-    let access = access(FILE);
+fn cluster_methods_require_operate_role_and_unknown_clients_are_denied() {
+    let access = access_with_grants(GRANTS_FILE);
     let client = |name: &str| PeerIdentity::Client { name: name.to_owned() };
-    let may = |name, method| access.may_call(&client(name), method).is_ok();
+    let is_allowed = |name, method| access.may_call(&client(name), method).is_ok();
     for (path, _) in METHODS {
-        assert!(!may("stranger", path), "{path}");
-        assert_eq!(may("shop", path), role_of(path) != Some(Role::Operate), "{path}");
+        assert!(!is_allowed("stranger", path), "{path}");
+        assert_eq!(is_allowed("shop", path), role_of(path) != Some(Role::Operate), "{path}");
     }
-    assert!(may("ops", "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo"));
-    assert!(!may("shop", "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo"));
+    assert!(is_allowed("ops", "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo"));
+    assert!(!is_allowed("shop", "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo"));
     let node = PeerIdentity::Node { name: "eu-1".into(), region: "eu".into() };
     assert!(access.may_call(&node, METHODS[0].0).is_ok());
 }
 
 #[test]
-fn every_method_that_clients_can_call_has_its_role() {
+fn every_client_method_is_in_role_table() {
     let files = prost_types::FileDescriptorSet::decode(FILE_DESCRIPTOR_SET).unwrap();
     let mut paths = BTreeSet::new();
     for file in files.file {
@@ -75,22 +78,25 @@ fn every_method_that_clients_can_call_has_its_role() {
             paths.extend(service.method.iter().map(|method| path(method.name())));
         }
     }
-    let between_nodes =
+    let is_internal =
         |path: &String| path.starts_with("/sojourn.replication.") || path.starts_with("/sojourn.membership.");
     let known: BTreeSet<String> = METHODS.iter().map(|(path, _)| (*path).to_owned()).collect();
-    let missing: Vec<_> = paths.difference(&known).filter(|path| !between_nodes(path)).collect();
+    let missing: Vec<_> = paths.difference(&known).filter(|path| !is_internal(path)).collect();
     assert!(missing.is_empty() && paths.len() > 30, "{missing:?}");
 }
 
 #[test]
-fn a_client_that_calls_too_fast_is_told_when_to_come_back() {
-    let access = access(FILE);
-    let (one, again) = (access.client("shop"), access.client("shop"));
-    assert!(one.admit("Get", Role::Read, "shop").is_ok() && again.admit("Get", Role::Read, "shop").is_ok());
-    assert!(one.admit("Get", Role::Read, "shop").is_ok());
-    let refused = again.admit("Get", Role::Read, "shop").unwrap_err();
-    assert_eq!(refused.reason(), Reason::TooManyCalls);
-    assert_eq!(refused.into_error().retry_after_ms, 334);
+fn rate_limited_client_gets_retry_delay() {
+    let access = access_with_grants(GRANTS_FILE);
+    let first = access.client("shop");
+    let second = access.client("shop");
+    assert!(
+        first.admit("Get", Role::Read, "shop").is_ok() && second.admit("Get", Role::Read, "shop").is_ok()
+    );
+    assert!(first.admit("Get", Role::Read, "shop").is_ok());
+    let rejection = second.admit("Get", Role::Read, "shop").unwrap_err();
+    assert_eq!(rejection.reason(), Reason::TooManyCalls);
+    assert_eq!(rejection.into_error().retry_after_ms, 334);
     assert!(
         access
             .client("ops")
@@ -100,26 +106,27 @@ fn a_client_that_calls_too_fast_is_told_when_to_come_back() {
 }
 
 #[test]
-fn a_namespace_has_no_more_sessions_than_its_quota() {
+fn enforces_namespace_quota() {
     let quotas = "[[quota]]\nnamespace = 'shop'\nsessions_max = 2\nbytes_max = 100\n[[quota]]\nnamespace = '*'\nsessions_max = 0";
-    let (access, ungoverned) = (access(quotas), access(FILE));
+    let access = access_with_grants(quotas);
+    let without_quotas = access_with_grants(GRANTS_FILE);
     let shop = access.client("shop");
     assert!(shop.admit_session("shop", || (1, 99)).is_ok());
-    let refused = shop.admit_session("shop", || (2, 9)).unwrap_err();
-    assert_eq!((refused.reason(), refused.fact("limit")), (Reason::NamespaceFull, Some("2")));
-    let refused = shop.admit_session("shop", || (1, 100)).unwrap_err();
-    assert_eq!((refused.reason(), refused.fact("limit")), (Reason::NamespaceFull, Some("100")));
+    let rejection = shop.admit_session("shop", || (2, 9)).unwrap_err();
+    assert_eq!((rejection.reason(), rejection.metadata_value("limit")), (Reason::NamespaceFull, Some("2")));
+    let rejection = shop.admit_session("shop", || (1, 100)).unwrap_err();
+    assert_eq!((rejection.reason(), rejection.metadata_value("limit")), (Reason::NamespaceFull, Some("100")));
     assert!(shop.admit_session("cart-eu", || (0, 0)).is_err(), "the others may have none");
     assert!(
         access.caller(None).admit_session("shop", || (9, 9)).is_ok(),
         "the first node has judged the client"
     );
-    assert!(ungoverned.client("shop").admit_session("shop", || (u64::MAX, 0)).is_ok());
+    assert!(without_quotas.client("shop").admit_session("shop", || (u64::MAX, 0)).is_ok());
 }
 
 #[test]
-fn a_file_is_taken_whole_or_not_at_all() {
-    for (text, told) in [
+fn rejects_grants_file_with_any_invalid_entry() {
+    for (text, expected) in [
         ("[[grant]]\nclient = 'a'\nroles = ['read']", "grant 1: namespaces is"),
         ("[[grant]]\nclient = 'a'\nnamespaces = ['x']\nroles = []", "grant 1: roles is"),
         ("[[grant]]\nclient = 'A'\nnamespaces = ['x']\nroles = ['read']", "grant 1: client is"),
@@ -134,15 +141,15 @@ fn a_file_is_taken_whole_or_not_at_all() {
         ("[[grant]\n", "line 1"),
     ] {
         let error = Grants::parse(text).err().map(|error| error.to_string()).unwrap_or_default();
-        assert!(error.contains(told), "{text:?}: {error}");
+        assert!(error.contains(expected), "{text:?}: {error}");
     }
-    let saved = format!("\u{feff}{}", FILE.replace('\n', "\r\n"));
-    assert!(Grants::parse(&saved).unwrap().knows("shop"), "as Windows saves it");
-    assert!(!Grants::parse("").unwrap().knows("shop"));
+    let windows_text = format!("\u{feff}{}", GRANTS_FILE.replace('\n', "\r\n"));
+    assert!(Grants::parse(&windows_text).unwrap().has_any_grant("shop"), "as Windows saves it");
+    assert!(!Grants::parse("").unwrap().has_any_grant("shop"));
 }
 
 #[test]
-fn entries_for_the_same_client_or_namespace_add_up() {
+fn merges_entries_for_same_client_or_namespace() {
     let text = "[[limit]]\nclient = 'a'\nconnections_max = 2\n[[limit]]\nclient = 'a'\ncalls_per_second_max = 5\n\
                 [[quota]]\nnamespace = 'x'\nbytes_max = '2GB'\n[[quota]]\nnamespace = 'x'\nsessions_max = 7";
     let grants = Grants::parse(text).unwrap();

@@ -6,32 +6,32 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use sojourn_base::rate_limiter::RateLimiter;
 
 #[derive(Default)]
-pub(super) struct Usage {
-    pub(super) requests: RateLimiter,
+pub(super) struct ClientUsage {
+    pub(super) request_limiter: RateLimiter,
     /// Limits how many audit lines the client's denied requests produce.
-    pub(super) denials: RateLimiter,
-    pub(super) in_flight: Gauge,
-    pub(super) redis_connections: Gauge,
+    pub(super) denial_log_limiter: RateLimiter,
+    pub(super) in_flight: ConcurrencyCounter,
+    pub(super) redis_connections: ConcurrencyCounter,
 }
 
 /// Counts the requests or connections that a client currently has open.
 #[derive(Default)]
-pub(super) struct Gauge(Arc<AtomicU32>);
+pub(super) struct ConcurrencyCounter(Arc<AtomicU32>);
 
 /// A guard that counts one request or connection against a client's limit until it is dropped.
-pub struct Counted(Arc<AtomicU32>);
+pub struct ConcurrencyGuard(Arc<AtomicU32>);
 
-impl Gauge {
+impl ConcurrencyCounter {
     /// Increments the count and returns a guard that decrements it on drop. Returns `None` if the count has
     /// reached `limit`.
-    pub(super) fn add(&self, limit: u32) -> Option<Counted> {
+    pub(super) fn try_acquire(&self, limit: u32) -> Option<ConcurrencyGuard> {
         let add = |count| (count < limit).then(|| count + 1);
         self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).ok()?;
-        Some(Counted(self.0.clone()))
+        Some(ConcurrencyGuard(self.0.clone()))
     }
 }
 
-impl Drop for Counted {
+impl Drop for ConcurrencyGuard {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::Relaxed);
     }

@@ -8,16 +8,16 @@ use std::fmt::Write as _;
 use serde::{Deserialize, Serialize};
 
 /// The text that introduces the seal, which is the last field of every line.
-const SEAL: &str = ",\"seal\":\"";
+const SEAL_FIELD_PREFIX: &str = ",\"seal\":\"";
 /// The length of a seal, in hexadecimal digits.
 const SEAL_DIGITS: usize = 64;
 /// The text with which every line starts.
-const START: &str = "{\"number\":";
+const LINE_PREFIX: &str = "{\"number\":";
 /// The format version of new lines.
 ///
 /// Format 1 lines have no `format` field. In that format, the first line of a rotated log cannot be verified,
 /// and files may contain torn lines.
-const FORMAT: u32 = 2;
+const FORMAT_VERSION: u32 = 2;
 
 /// The audit record of one request.
 #[derive(Clone, Debug, Default, Serialize)]
@@ -44,21 +44,21 @@ pub struct Entry {
     #[serde(skip_serializing_if = "String::is_empty")]
     pub outcome: String,
     /// The number of lines that were lost before this one.
-    #[serde(skip_serializing_if = "is_none")]
+    #[serde(skip_serializing_if = "is_zero")]
     pub lost: u64,
     /// The number of earlier denied requests that were not logged individually, because their clients
     /// exceeded the limit on denial lines.
-    #[serde(skip_serializing_if = "is_none")]
+    #[serde(skip_serializing_if = "is_zero")]
     pub omitted_denials: u64,
 }
 
-fn is_none(lost: &u64) -> bool {
-    *lost == 0
+fn is_zero(count: &u64) -> bool {
+    *count == 0
 }
 
 /// The JSON form of an entry and its position in the chain, before the seal is appended.
 #[derive(Serialize)]
-struct Line<'a> {
+struct UnsealedLine<'a> {
     number: u64,
     node: &'a str,
     format: u32,
@@ -93,7 +93,7 @@ impl<'a> SealedLine<'a> {
     /// Parses a line, given without its line break. Returns `None` if it is not a complete, sealed line.
     pub(super) fn parse(line: &'a [u8]) -> Option<Self> {
         let line = str::from_utf8(line).ok()?;
-        let (text, rest) = line.rsplit_once(SEAL)?;
+        let (text, rest) = line.rsplit_once(SEAL_FIELD_PREFIX)?;
         let seal = rest.strip_suffix("\"}")?;
         let is_seal = seal.len() == SEAL_DIGITS && seal.bytes().all(|digit| digit.is_ascii_hexdigit());
         is_seal.then_some(Self { text, seal, ..serde_json::from_str(line).ok()? })
@@ -111,7 +111,7 @@ pub(super) fn is_torn(line: &[u8]) -> bool {
     let line = line.trim_end_matches('\0');
     let is_unfinished =
         || serde_json::from_str::<serde::de::IgnoredAny>(line).is_err_and(|error| error.is_eof());
-    START.starts_with(line) || line.starts_with(START) && is_unfinished()
+    LINE_PREFIX.starts_with(line) || line.starts_with(LINE_PREFIX) && is_unfinished()
 }
 
 /// The head of the hash chain: the number and seal of the last line.
@@ -119,61 +119,62 @@ pub(super) fn is_torn(line: &[u8]) -> bool {
 pub(super) struct Chain {
     key: [u8; 32],
     node: String,
-    pub(super) number: u64,
-    seal: String,
+    pub(super) last_number: u64,
+    last_seal: String,
     pub(super) ends_in_format_1: bool,
 }
 
 impl Chain {
     /// Creates the chain for an empty log.
     pub(super) fn new(key: [u8; 32], node: &str) -> Self {
-        Self { key, node: node.to_owned(), number: 0, seal: String::new(), ends_in_format_1: false }
+        Self { key, node: node.to_owned(), last_number: 0, last_seal: String::new(), ends_in_format_1: false }
     }
 
     /// Seals `entry` as the next line, advances the chain, and returns the line with its line break.
-    pub(super) fn line(&mut self, entry: &Entry, starts_file: bool) -> String {
-        self.number += 1;
-        let line = Line {
-            number: self.number,
+    pub(super) fn append_line(&mut self, entry: &Entry, starts_file: bool) -> String {
+        self.last_number += 1;
+        let line = UnsealedLine {
+            number: self.last_number,
             node: &self.node,
-            format: FORMAT,
+            format: FORMAT_VERSION,
             entry,
-            previous: (starts_file && self.number > 1).then_some(&self.seal),
+            previous: (starts_file && self.last_number > 1).then_some(&self.last_seal),
             after_format_1: std::mem::take(&mut self.ends_in_format_1),
         };
         let mut text = serde_json::to_string(&line).unwrap_or_default();
         // Remove the closing brace, which is added back after the seal.
         text.pop();
-        self.seal = self.seal_of(&text);
-        let _ = writeln!(text, "{SEAL}{}\"}}", self.seal);
+        self.last_seal = self.compute_seal(&text);
+        let _ = writeln!(text, "{SEAL_FIELD_PREFIX}{}\"}}", self.last_seal);
         text
     }
 
-    fn seal_of(&self, text: &str) -> String {
+    fn compute_seal(&self, text: &str) -> String {
         let mut hasher = blake3::Hasher::new_keyed(&self.key);
-        hasher.update(self.seal.as_bytes()).update(text.as_bytes()).finalize().to_hex().to_string()
+        hasher.update(self.last_seal.as_bytes()).update(text.as_bytes()).finalize().to_hex().to_string()
     }
 
     /// Starts the chain at the oldest remaining line. Returns whether that line is authentic.
-    pub(super) fn begin(&mut self, line: &SealedLine<'_>) -> bool {
+    pub(super) fn verify_first(&mut self, line: &SealedLine<'_>) -> bool {
         if let Some(previous) = line.previous {
-            previous.clone_into(&mut self.seal);
-            self.number = line.number.saturating_sub(1);
+            previous.clone_into(&mut self.last_seal);
+            self.last_number = line.number.saturating_sub(1);
         }
-        self.follow(line)
+        self.verify_next(line)
     }
 
     /// Advances the chain to `line`. Returns whether the line has the expected number and a valid seal.
-    pub(super) fn follow(&mut self, line: &SealedLine<'_>) -> bool {
-        let follows = self.number.checked_add(1) == Some(line.number) && self.seal_of(line.text) == line.seal;
-        self.resume(line);
-        follows
+    pub(super) fn verify_next(&mut self, line: &SealedLine<'_>) -> bool {
+        let is_valid =
+            self.last_number.checked_add(1) == Some(line.number) && self.compute_seal(line.text) == line.seal;
+        self.resume_after(line);
+        is_valid
     }
 
     /// Advances the chain to `line` without verifying it.
-    pub(super) fn resume(&mut self, line: &SealedLine<'_>) {
-        line.seal.clone_into(&mut self.seal);
-        self.number = line.number;
+    pub(super) fn resume_after(&mut self, line: &SealedLine<'_>) {
+        line.seal.clone_into(&mut self.last_seal);
+        self.last_number = line.number;
         self.ends_in_format_1 = line.is_format_1();
     }
 }

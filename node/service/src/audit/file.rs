@@ -10,7 +10,7 @@ use super::chain::{Chain, Entry, SealedLine, is_torn};
 
 /// How many bytes to read initially from the end of a file to find its last line. The window grows if needed,
 /// because earlier releases could write longer lines.
-const TAIL_BYTES: u64 = 64 << 10;
+const INITIAL_TAIL_BYTES: u64 = 64 << 10;
 
 /// The writer for the current audit log file.
 pub(super) struct LogFile {
@@ -19,47 +19,52 @@ pub(super) struct LogFile {
     chain: Chain,
     /// Whether the current file has a sealed line. If so, the next line does not need to repeat the previous
     /// seal.
-    has_line: bool,
+    has_sealed_line: bool,
     /// Whether a torn line was removed when the log was opened. The log must then report one lost line.
-    pub(super) has_lost_line: bool,
+    pub(super) removed_torn_line: bool,
 }
 
 /// Returns the path of the rotated file with this `index`. Index 0 is the current file.
-pub(super) fn older(path: &Path, places: u32) -> PathBuf {
-    if places == 0 {
+pub(super) fn rotated_path(path: &Path, index: u32) -> PathBuf {
+    if index == 0 {
         return path.to_owned();
     }
     let mut name = path.as_os_str().to_owned();
-    name.push(format!(".{places}"));
+    name.push(format!(".{index}"));
     name.into()
 }
 
 impl LogFile {
     /// Opens the current file, and resumes the hash chain after the log's last line.
     pub(super) fn open(config: &AuditConfig, chain: Chain) -> Result<Self, String> {
-        let mut log =
-            Self { config: config.clone(), file: None, chain, has_line: false, has_lost_line: false };
-        log.resume().map_err(|error| {
+        let mut log = Self {
+            config: config.clone(),
+            file: None,
+            chain,
+            has_sealed_line: false,
+            removed_torn_line: false,
+        };
+        log.resume_chain().map_err(|error| {
             format!("cannot write the audit log {} (audit.file): {error}", config.file.display())
         })?;
         Ok(log)
     }
 
-    fn resume(&mut self) -> io::Result<()> {
+    fn resume_chain(&mut self) -> io::Result<()> {
         self.reopen()?;
         let mut has_torn_lines = false;
         // The current file may be empty after a rotation, so search the older files too.
-        for place in 0..=self.config.files_max {
-            let path = older(&self.config.file, place);
-            let tail = match Tail::read(&path) {
+        for index in 0..=self.config.files_max {
+            let path = rotated_path(&self.config.file, index);
+            let tail = match FileTail::read(&path) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => break,
                 tail => tail?,
             };
-            self.repair(&path, &tail)?;
+            self.repair_tail(&path, &tail)?;
             has_torn_lines |= tail.has_torn_lines;
-            if let Some(line) = tail.last_line.as_deref().and_then(SealedLine::parse) {
-                self.chain.resume(&line);
-                self.has_line = place == 0;
+            if let Some(line) = tail.last_sealed_line.as_deref().and_then(SealedLine::parse) {
+                self.chain.resume_after(&line);
+                self.has_sealed_line = index == 0;
                 break;
             }
         }
@@ -68,14 +73,14 @@ impl LogFile {
     }
 
     /// Makes a file end with a line break, by adding a missing one or truncating a torn line.
-    fn repair(&mut self, path: &Path, tail: &Tail) -> io::Result<()> {
+    fn repair_tail(&mut self, path: &Path, tail: &FileTail) -> io::Result<()> {
         let open = || OpenOptions::new().append(true).open(path);
-        match tail.end {
-            End::LineBreak => Ok(()),
-            End::WholeLine => open()?.write_all(b"\n"),
-            End::TornLine { starts_at } => {
-                self.has_lost_line = true;
-                open()?.set_len(starts_at)
+        match tail.ending {
+            FileEnding::LineBreak => Ok(()),
+            FileEnding::MissingLineBreak => open()?.write_all(b"\n"),
+            FileEnding::TornLine { offset } => {
+                self.removed_torn_line = true;
+                open()?.set_len(offset)
             }
         }
     }
@@ -83,36 +88,38 @@ impl LogFile {
     /// Appends a line for each entry, rotating the file first if needed. Either all lines are written, or
     /// none.
     pub(super) fn append(&mut self, entries: &[Entry]) -> io::Result<()> {
-        let mut bytes = self.file()?.metadata()?.len();
-        let (mut text, mut chain) = self.seal(entries, bytes == 0 || !self.has_line);
-        if bytes > 0 && bytes + text.len() as u64 > self.config.file_bytes_max {
+        let mut file_bytes = self.ensure_open()?.metadata()?.len();
+        let (mut text, mut chain) = self.seal_entries(entries, file_bytes == 0 || !self.has_sealed_line);
+        if file_bytes > 0 && file_bytes + text.len() as u64 > self.config.file_bytes_max {
             self.rotate()?;
-            bytes = 0;
+            file_bytes = 0;
             // Seal the entries again, because the first line of a new file must include the previous seal.
-            (text, chain) = self.seal(entries, true);
+            (text, chain) = self.seal_entries(entries, true);
         }
-        let file = self.file()?;
+        let file = self.ensure_open()?;
         if let Err(error) = file.write_all(text.as_bytes()) {
             // Truncate any partial write, so that the same lines can be retried.
-            let _ = file.set_len(bytes);
+            let _ = file.set_len(file_bytes);
             self.file = None;
             return Err(error);
         }
         self.chain = chain;
-        self.has_line = true;
+        self.has_sealed_line = true;
         Ok(())
     }
 
     /// Seals `entries` on a copy of the chain, so that a failed write does not advance it. Returns the lines
     /// and the updated copy.
-    fn seal(&self, entries: &[Entry], starts_file: bool) -> (String, Chain) {
+    fn seal_entries(&self, entries: &[Entry], starts_file: bool) -> (String, Chain) {
         let mut chain = self.chain.clone();
-        let lines =
-            entries.iter().enumerate().map(|(index, entry)| chain.line(entry, starts_file && index == 0));
+        let lines = entries
+            .iter()
+            .enumerate()
+            .map(|(index, entry)| chain.append_line(entry, starts_file && index == 0));
         (lines.collect(), chain)
     }
 
-    fn file(&mut self) -> io::Result<&mut File> {
+    fn ensure_open(&mut self) -> io::Result<&mut File> {
         match self.file.take() {
             Some(file) => Ok(self.file.insert(file)),
             None => self.reopen(),
@@ -132,8 +139,8 @@ impl LogFile {
             file.sync_data()?;
         }
         let path = &self.config.file;
-        for place in (0..self.config.files_max.saturating_sub(1)).rev() {
-            match std::fs::rename(older(path, place), older(path, place + 1)) {
+        for index in (0..self.config.files_max.saturating_sub(1)).rev() {
+            match std::fs::rename(rotated_path(path, index), rotated_path(path, index + 1)) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
                 _ => {}
             }
@@ -146,29 +153,29 @@ impl LogFile {
 }
 
 /// What was found at the end of a log file.
-struct Tail {
+struct FileTail {
     /// The last complete line that has a seal, if there is one.
-    last_line: Option<Vec<u8>>,
+    last_sealed_line: Option<Vec<u8>>,
     /// Whether newline-terminated torn lines follow the last sealed line. Only format 1 left such lines
     /// behind.
     has_torn_lines: bool,
-    end: End,
+    ending: FileEnding,
 }
 
-enum End {
+enum FileEnding {
     LineBreak,
     /// The last line is complete except for its line break.
-    WholeLine,
+    MissingLineBreak,
     TornLine {
-        starts_at: u64,
+        offset: u64,
     },
 }
 
-impl Tail {
+impl FileTail {
     fn read(path: &Path) -> io::Result<Self> {
         let mut file = File::open(path)?;
         let length = file.metadata()?.len();
-        let mut window = TAIL_BYTES;
+        let mut window = INITIAL_TAIL_BYTES;
         loop {
             let start = length.saturating_sub(window);
             let mut bytes = Vec::new();
@@ -179,8 +186,8 @@ impl Tail {
                 // Drop the first line, because the window may start in the middle of it.
                 lines.remove(0);
             }
-            let tail = Self::of(&lines, length)?;
-            if tail.last_line.is_some() || start == 0 {
+            let tail = Self::from_lines(&lines, length)?;
+            if tail.last_sealed_line.is_some() || start == 0 {
                 return Ok(tail);
             }
             window *= 2;
@@ -189,22 +196,22 @@ impl Tail {
 
     /// Classifies the last `lines` of a file that is `length` bytes long. The final element of `lines` is the
     /// text after the file's last line break.
-    fn of(lines: &[&[u8]], length: u64) -> io::Result<Self> {
+    fn from_lines(lines: &[&[u8]], length: u64) -> io::Result<Self> {
         let last_sealed = lines.iter().rposition(|line| SealedLine::parse(line).is_some());
         let rest = &lines[last_sealed.map_or(0, |index| index + 1)..];
         if !rest.iter().all(|line| is_torn(line)) {
             let problem = "its last line is not an audit log entry; move the file away to start a new log";
             return Err(io::Error::new(io::ErrorKind::InvalidData, problem));
         }
-        let end = match rest.last() {
-            None => End::WholeLine,
-            Some([]) => End::LineBreak,
-            Some(torn) => End::TornLine { starts_at: length - torn.len() as u64 },
+        let ending = match rest.last() {
+            None => FileEnding::MissingLineBreak,
+            Some([]) => FileEnding::LineBreak,
+            Some(torn) => FileEnding::TornLine { offset: length - torn.len() as u64 },
         };
         Ok(Self {
-            last_line: last_sealed.map(|index| lines[index].to_vec()),
+            last_sealed_line: last_sealed.map(|index| lines[index].to_vec()),
             has_torn_lines: rest.len() > 1,
-            end,
+            ending,
         })
     }
 }

@@ -14,30 +14,35 @@ use tokio::sync::mpsc;
 
 pub use chain::Entry;
 pub use sojourn_config::{AuditConfig, OnFailure};
-pub use verify::{Verified, VerifyError, verify};
+pub use verify::{VerifiedLog, VerifyError, verify};
+
+// Former names of the items above.
+#[allow(deprecated, reason = "released paths keep working")]
+#[doc(hidden)]
+pub use self::verify::Verified;
 
 use self::chain::Chain;
 use self::file::LogFile;
 
 /// The maximum number of entries that are queued for writing. Further entries are dropped and counted.
-const WAITING_MAX: usize = 1 << 16;
+const QUEUED_ENTRIES_MAX: usize = 1 << 16;
 /// The maximum number of queued entries that are written in one batch.
-const LINES_AT_ONCE: usize = 1_024;
+const BATCH_ENTRIES_MAX: usize = 1_024;
 /// How long to wait before retrying a failed write.
-const PAUSE: Duration = Duration::from_millis(500);
+const WRITE_RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// A handle to the audit log. It queues entries for a background thread, so requests never wait for the disk.
 pub struct Audit {
-    lines: mpsc::Sender<Entry>,
-    state: Arc<State>,
+    queue: mpsc::Sender<Entry>,
+    state: Arc<WriterState>,
     on_failure: OnFailure,
     clock: Arc<dyn Clock>,
 }
 
 #[derive(Default)]
-struct State {
+struct WriterState {
     has_failed: AtomicBool,
-    lost: AtomicU64,
+    lost_lines: AtomicU64,
     omitted_denials: AtomicU64,
 }
 
@@ -54,11 +59,15 @@ impl Audit {
         env: &Environment,
     ) -> Result<Arc<Self>, String> {
         let file = LogFile::open(config, Chain::new(key, node))?;
-        let (lines, waiting) = mpsc::channel(WAITING_MAX);
-        let state = Arc::new(State { lost: u64::from(file.has_lost_line).into(), ..State::default() });
-        let (told, clock) = (state.clone(), env.clock.clone());
-        env.spawn.blocking(Box::new(move || write(waiting, file, &told, &*clock)));
-        Ok(Arc::new(Self { lines, state, on_failure: config.on_failure, clock: env.clock.clone() }))
+        let (queue, receiver) = mpsc::channel(QUEUED_ENTRIES_MAX);
+        let state = Arc::new(WriterState {
+            lost_lines: u64::from(file.removed_torn_line).into(),
+            ..WriterState::default()
+        });
+        let writer_state = state.clone();
+        let clock = env.clock.clone();
+        env.spawn.blocking(Box::new(move || run_writer(receiver, file, &writer_state, &*clock)));
+        Ok(Arc::new(Self { queue, state, on_failure: config.on_failure, clock: env.clock.clone() }))
     }
 
     /// Checks whether an audited request may proceed.
@@ -75,7 +84,7 @@ impl Audit {
     }
 
     /// Counts a denied request that does not get its own line. The next line reports the count.
-    pub fn omit_denial(&self) {
+    pub fn count_omitted_denial(&self) {
         self.state.omitted_denials.fetch_add(1, Ordering::Relaxed);
     }
 
@@ -84,8 +93,8 @@ impl Audit {
     pub fn record(&self, entry: Entry) {
         let omitted_denials = self.state.omitted_denials.swap(0, Ordering::Relaxed);
         let entry = Entry { at_ms: self.clock.wall_ms(), omitted_denials, ..entry };
-        if self.lines.try_send(entry).is_err() {
-            self.state.lost.fetch_add(1, Ordering::Relaxed);
+        if self.queue.try_send(entry).is_err() {
+            self.state.lost_lines.fetch_add(1, Ordering::Relaxed);
             self.state.has_failed.store(true, Ordering::Relaxed);
         }
     }
@@ -101,16 +110,21 @@ impl Drop for Audit {
 }
 
 /// Writes queued entries in batches, and retries failed writes, until the `Audit` is dropped.
-fn write(mut waiting: mpsc::Receiver<Entry>, mut file: LogFile, state: &State, clock: &dyn Clock) {
+fn run_writer(
+    mut receiver: mpsc::Receiver<Entry>,
+    mut file: LogFile,
+    state: &WriterState,
+    clock: &dyn Clock,
+) {
     let mut entries = Vec::new();
-    while let Some(first) = waiting.blocking_recv() {
+    while let Some(first) = receiver.blocking_recv() {
         entries.push(first);
-        while entries.len() < LINES_AT_ONCE
-            && let Ok(next) = waiting.try_recv()
+        while entries.len() < BATCH_ENTRIES_MAX
+            && let Ok(next) = receiver.try_recv()
         {
             entries.push(next);
         }
-        let lost = state.lost.swap(0, Ordering::Relaxed);
+        let lost = state.lost_lines.swap(0, Ordering::Relaxed);
         if lost > 0 {
             entries.push(Entry { at_ms: clock.wall_ms(), lost, ..Entry::default() });
         }
@@ -119,10 +133,10 @@ fn write(mut waiting: mpsc::Receiver<Entry>, mut file: LogFile, state: &State, c
                 sojourn_base::error!(%error, "cannot write the audit log");
             }
             // The `Audit` has been dropped, so stop retrying instead of blocking the shutdown.
-            if waiting.is_closed() {
+            if receiver.is_closed() {
                 return;
             }
-            std::thread::sleep(PAUSE);
+            std::thread::sleep(WRITE_RETRY_DELAY);
         }
         entries.clear();
         if state.has_failed.swap(false, Ordering::Relaxed) {

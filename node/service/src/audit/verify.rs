@@ -5,12 +5,12 @@ use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 
 use super::chain::{Chain, SealedLine, is_torn};
-use super::file::older;
+use super::file::rotated_path;
 use sojourn_config::AUDIT_FILES_MAX;
 
 /// A summary of an audit log that passed verification.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Verified {
+pub struct VerifiedLog {
     /// The number of the log's first line. It is greater than 1 if older files have been deleted.
     pub first: u64,
     /// The number of the log's last line, or 0 if the log is empty.
@@ -52,30 +52,31 @@ pub enum VerifyError {
 ///
 /// # Errors
 /// Fails if a file cannot be read, or if the log has been modified.
-pub fn verify(path: &Path, key: [u8; 32]) -> Result<Verified, VerifyError> {
+pub fn verify(path: &Path, key: [u8; 32]) -> Result<VerifiedLog, VerifyError> {
     // Check every index instead of stopping at the first missing one, so that deleting a file cannot hide the
     // older ones.
-    let older_files = (1..AUDIT_FILES_MAX).rev().map(|place| older(path, place)).filter(|path| path.exists());
+    let older_files =
+        (1..AUDIT_FILES_MAX).rev().map(|index| rotated_path(path, index)).filter(|path| path.exists());
     let paths: Vec<PathBuf> = older_files.chain([path.to_owned()]).collect();
-    let verified =
-        Verified { first: 0, last: 0, files: paths.len() as u32, torn: 0, first_is_verified: true };
-    let mut verifier = Verifier { chain: Chain::new(key, ""), verified, unproven: None };
+    let summary =
+        VerifiedLog { first: 0, last: 0, files: paths.len() as u32, torn: 0, first_is_verified: true };
+    let mut verifier = Verifier { chain: Chain::new(key, ""), summary, deferred_error: None };
     for path in &paths {
-        verifier.read(path)?;
+        verifier.verify_file(path)?;
     }
     verifier.finish()
 }
 
 struct Verifier {
     chain: Chain,
-    verified: Verified,
+    summary: VerifiedLog,
     /// The error for a line that is acceptable only in format 1. It is discarded if an authentic line proves
     /// that the log used that format.
-    unproven: Option<VerifyError>,
+    deferred_error: Option<VerifyError>,
 }
 
 impl Verifier {
-    fn read(&mut self, path: &Path) -> Result<(), VerifyError> {
+    fn verify_file(&mut self, path: &Path) -> Result<(), VerifyError> {
         let unreadable = |error| VerifyError::Unreadable { path: path.display().to_string(), error };
         let mut file = BufReader::new(File::open(path).map_err(unreadable)?);
         let mut bytes = Vec::new();
@@ -84,50 +85,59 @@ impl Verifier {
             if file.read_until(b'\n', &mut bytes).map_err(unreadable)? == 0 {
                 break;
             }
-            self.check(&bytes, || VerifyError::Changed { path: path.display().to_string(), line })?;
+            self.verify_line(&bytes, || VerifyError::Changed { path: path.display().to_string(), line })?;
         }
         Ok(())
     }
 
-    fn check(&mut self, bytes: &[u8], changed: impl Fn() -> VerifyError) -> Result<(), VerifyError> {
+    fn verify_line(
+        &mut self,
+        bytes: &[u8],
+        tamper_error: impl Fn() -> VerifyError,
+    ) -> Result<(), VerifyError> {
         let text = bytes.strip_suffix(b"\n").unwrap_or(bytes);
         let Some(line) = SealedLine::parse(text) else {
             if !is_torn(text) {
-                return Err(changed());
+                return Err(tamper_error());
             }
-            self.verified.torn += u64::from(!text.is_empty());
+            self.summary.torn += u64::from(!text.is_empty());
             // A torn line without a line break is accepted, because a node may be writing it right now. Only
             // format 1 allows a torn line with a line break.
             if text.len() < bytes.len() {
-                self.unproven.get_or_insert_with(changed);
+                self.deferred_error.get_or_insert_with(tamper_error);
             }
             return Ok(());
         };
-        let is_first = self.verified.first == 0;
+        let is_first = self.summary.first == 0;
         if is_first {
-            self.verified.first = line.number;
+            self.summary.first = line.number;
         }
-        let is_authentic = if is_first { self.chain.begin(&line) } else { self.chain.follow(&line) };
+        let is_authentic =
+            if is_first { self.chain.verify_first(&line) } else { self.chain.verify_next(&line) };
         if is_authentic {
             let proves_format_1 = line.is_format_1() || line.after_format_1;
-            return self.unproven.take().filter(|_| !proves_format_1).map_or(Ok(()), Err);
+            return self.deferred_error.take().filter(|_| !proves_format_1).map_or(Ok(()), Err);
         }
         // The only line that may fail verification is the first line of a rotated format 1 log, which lacks
         // the previous seal.
         if !(is_first && line.is_format_1() && line.number > 1) {
-            return Err(changed());
+            return Err(tamper_error());
         }
-        self.verified.first_is_verified = false;
-        self.unproven.get_or_insert_with(changed);
+        self.summary.first_is_verified = false;
+        self.deferred_error.get_or_insert_with(tamper_error);
         Ok(())
     }
 
-    fn finish(self) -> Result<Verified, VerifyError> {
-        let verified = Verified { last: self.chain.number, ..self.verified };
+    fn finish(self) -> Result<VerifiedLog, VerifyError> {
+        let verified = VerifiedLog { last: self.chain.last_number, ..self.summary };
         let has_authentic_line = verified.first_is_verified || verified.last > verified.first;
-        match self.unproven {
+        match self.deferred_error {
             Some(error) if !(self.chain.ends_in_format_1 && has_authentic_line) => Err(error),
             _ => Ok(verified),
         }
     }
 }
+
+#[deprecated(note = "renamed to `VerifiedLog`")]
+#[doc(hidden)]
+pub type Verified = VerifiedLog;

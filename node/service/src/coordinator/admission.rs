@@ -9,28 +9,28 @@ use tokio::sync::SemaphorePermit;
 use super::{Attempt, Coordinator, Deadline, Progress, Target};
 
 /// How long a request waits for this node to catch up. It allows for one round trip between regions.
-const CATCH_UP_WAIT: Duration = Duration::from_millis(300);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(300);
 
 impl Coordinator {
     /// Runs a request with a deadline, if this node is ready and has a free in-flight slot.
     ///
     /// # Errors
     /// The node is not ready or is overloaded, the deadline passed, or the request failed.
-    pub async fn admitted<T, Outcome: Future<Output = Result<T, Failure>>>(
+    pub async fn run_admitted<T, Outcome: Future<Output = Result<T, Failure>>>(
         &self,
         timeout: Option<Duration>,
-        call: impl FnOnce(Deadline) -> Outcome,
+        handler: impl FnOnce(Deadline) -> Outcome,
     ) -> Result<T, Failure> {
-        let _slot = self.enter()?;
-        self.in_time(timeout, call).await
+        let _slot = self.acquire_slot()?;
+        self.run_with_deadline(timeout, handler).await
     }
 
     /// Acquires an in-flight slot, which makes a graceful shutdown wait for the request.
-    pub(crate) fn enter(&self) -> Result<SemaphorePermit<'_>, Failure> {
-        let slot = self.slots.try_acquire();
+    pub(crate) fn acquire_slot(&self) -> Result<SemaphorePermit<'_>, Failure> {
+        let slot = self.in_flight_slots.try_acquire();
         // Shutdown marks the node as not ready and then waits for all slots. Taking the slot before the
         // readiness check ensures that no write is accepted after the final flush to disk.
-        self.refuse_if_unready()?;
+        self.check_ready()?;
         slot.map_err(|_| {
             let message = "this node has too many requests in flight (api.calls_max)";
             Failure::new(Reason::Overloaded, message)
@@ -50,29 +50,31 @@ impl Coordinator {
     ///
     /// # Errors
     /// The deadline passed, or the request failed.
-    pub async fn in_time<T, Outcome: Future<Output = Result<T, Failure>>>(
+    pub async fn run_with_deadline<T, Outcome: Future<Output = Result<T, Failure>>>(
         &self,
         timeout: Option<Duration>,
-        call: impl FnOnce(Deadline) -> Outcome,
+        handler: impl FnOnce(Deadline) -> Outcome,
     ) -> Result<T, Failure> {
         let deadline = Deadline::after(timeout, &self.config, &*self.env.clock);
-        tokio::time::timeout(deadline.left(&*self.env.clock), call(deadline)).await.unwrap_or_else(|_| {
-            let message = "the deadline was exceeded; a write may have been applied";
-            Err(Failure::new(Reason::TimedOut, message))
-        })
+        tokio::time::timeout(deadline.remaining(&*self.env.clock), handler(deadline)).await.unwrap_or_else(
+            |_| {
+                let message = "the deadline was exceeded; a write may have been applied";
+                Err(Failure::new(Reason::TimedOut, message))
+            },
+        )
     }
 
     /// Checks that this node is ready to serve requests.
     ///
     /// # Errors
     /// The node is starting or shutting down, or its clock cannot be trusted.
-    pub fn refuse_if_unready(&self) -> Result<(), Failure> {
-        self.ready_wall_ms().map(drop)
+    pub fn check_ready(&self) -> Result<(), Failure> {
+        self.wall_ms_if_ready().map(drop)
     }
 
     /// Returns the wall-clock time in milliseconds since the Unix epoch, or an error if this node is not
     /// ready.
-    pub(crate) fn ready_wall_ms(&self) -> Result<u64, Failure> {
+    pub(crate) fn wall_ms_if_ready(&self) -> Result<u64, Failure> {
         let now_ms = self.engine.trusted_wall_ms()?;
         if self.readiness.is_ready() {
             return Ok(now_ms);
@@ -81,12 +83,12 @@ impl Coordinator {
     }
 
     /// Waits until this node has caught up with its peers, so that a request can be served from local state.
-    pub(crate) async fn wait_until_current(&self, timeout: Duration) -> Result<(), Failure> {
+    pub(crate) async fn wait_until_caught_up(&self, timeout: Duration) -> Result<(), Failure> {
         if self.engine.is_current() {
             return Ok(());
         }
         let caught_up = tokio::time::timeout(timeout, self.engine.wait_current(true));
-        match self.closing.run_until_cancelled(caught_up).await {
+        match self.shutdown.run_until_cancelled(caught_up).await {
             Some(Ok(())) => Ok(()),
             _ => Err(Failure::new(Reason::NotReady, "this node is catching up with its peers")),
         }
@@ -94,21 +96,61 @@ impl Coordinator {
 
     /// Waits for this node to catch up, but only briefly, so that the client still has time to try another
     /// node.
-    pub async fn require_current(&self) -> Result<(), Failure> {
-        self.wait_until_current(CATCH_UP_WAIT).await
+    pub async fn require_caught_up(&self) -> Result<(), Failure> {
+        self.wait_until_caught_up(CATCH_UP_TIMEOUT).await
     }
 
     /// Returns whether this node has recently applied a write to the session with this idempotency key.
     #[must_use]
-    pub fn has_done(&self, target: Target, idempotency_key: &[u8]) -> bool {
-        self.engine.has_done(&target.key, idempotency_key)
+    pub fn has_applied_write(&self, target: Target, idempotency_key: &[u8]) -> bool {
+        self.engine.is_duplicate_request(&target.key, idempotency_key)
     }
 
     /// Waits until no request is in flight. The caller must first mark the node as not ready, so that new
     /// requests are rejected.
-    pub async fn idle(&self) {
-        let all = u32::try_from(self.config.calls_max).unwrap_or(u32::MAX);
+    pub async fn wait_until_idle(&self) {
+        let slot_count = u32::try_from(self.config.calls_max).unwrap_or(u32::MAX);
         // Acquiring fails only if the semaphore is closed, and it is never closed.
-        let _ = self.slots.acquire_many(all).await;
+        let _ = self.in_flight_slots.acquire_many(slot_count).await;
+    }
+}
+
+impl Coordinator {
+    #[deprecated(note = "renamed to `run_admitted`")]
+    #[doc(hidden)]
+    pub async fn admitted<T, Outcome: Future<Output = Result<T, Failure>>>(
+        &self,
+        timeout: Option<Duration>,
+        handler: impl FnOnce(Deadline) -> Outcome,
+    ) -> Result<T, Failure> {
+        self.run_admitted(timeout, handler).await
+    }
+
+    #[deprecated(note = "renamed to `run_with_deadline`")]
+    #[doc(hidden)]
+    pub async fn in_time<T, Outcome: Future<Output = Result<T, Failure>>>(
+        &self,
+        timeout: Option<Duration>,
+        handler: impl FnOnce(Deadline) -> Outcome,
+    ) -> Result<T, Failure> {
+        self.run_with_deadline(timeout, handler).await
+    }
+
+    #[deprecated(note = "renamed to `check_ready`")]
+    #[doc(hidden)]
+    pub fn refuse_if_unready(&self) -> Result<(), Failure> {
+        self.check_ready()
+    }
+
+    #[deprecated(note = "renamed to `has_applied_write`")]
+    #[doc(hidden)]
+    pub fn has_done(&self, target: Target, idempotency_key: &[u8]) -> bool {
+        self.has_applied_write(target, idempotency_key)
+    }
+
+    #[deprecated(note = "renamed to `wait_until_idle`")]
+    #[doc(hidden)]
+    pub async fn idle(&self) {
+        self.wait_until_idle().await
     }
 }

@@ -7,16 +7,16 @@ use sojourn_replication::Consistency;
 use sojourn_storage::engine::{ClockError, EngineError};
 
 use super::Target;
-use super::commit::{Commit, Confirmation};
-use super::principals::{Eviction, Listing, Login};
-use super::receipt::Awaited;
+use super::commit::{PendingCommit, PendingConfirmation};
+use super::principals::{Eviction, Listing, PendingLogin};
+use super::receipt::AwaitedRegions;
 
 /// The result of one non-blocking attempt at a request. It is a `Result` so that `?` propagates both failures
 /// and waits.
-pub type Attempt<T, W = Wait> = Result<T, Stop<W>>;
+pub type Attempt<T, W = Wait> = Result<T, AttemptError<W>>;
 
 /// The reason why an attempt produced no value: the request either failed or must wait.
-pub enum Stop<W = Wait> {
+pub enum AttemptError<W = Wait> {
     /// The request failed with this error.
     Failed(Failure),
     /// The request can continue after this wait.
@@ -32,7 +32,7 @@ pub enum Wait {
     /// Waits for a session's record to load from disk.
     Record(Key),
     /// Waits for a policy or principal record to load from disk or from another replica.
-    Directory(Key),
+    DirectoryRecord(Key),
     /// Waits until this replica has the writes that a causal token covers.
     CausalToken(Target, Bytes),
     /// Waits for the session's state from as many other replicas as the read's consistency level requires.
@@ -41,52 +41,52 @@ pub enum Wait {
     /// request's causal token.
     Lookup(Target, Bytes),
     /// Waits for other replicas to supply the missing part of a partial record.
-    RestOfRecord(Target),
+    RecordCompletion(Target),
     /// Waits for the write that records the use of a replaced session ID. The request then fails with the
     /// given error.
-    ReplayMark(Target, Box<Failure>),
+    ReplayRecording(Target, Box<Failure>),
     /// Waits for the write that permanently evicts the sessions above a principal's session limit.
     Eviction(Box<Eviction>),
     /// Waits for the write that adds a login to its principal's session list.
-    Login(Box<Login>),
+    Login(Box<PendingLogin>),
     /// Waits for the write that copies a session's list entry into its principal's record for the current
     /// period.
-    Relisting(Box<Listing>),
+    ListingRenewal(Box<Listing>),
     /// Waits for the write that removes a session from its principal's session list.
-    Unlisting(Box<Listing>),
+    ListingRemoval(Box<Listing>),
     /// Waits for a commit that the engine cannot complete on the fast path, because the log is full, the
     /// record is on disk, or the command is rejected.
-    Commit(Box<Commit>),
+    Commit(Box<PendingCommit>),
     /// Waits for the fsync of the log block with this number.
     Sync(u64),
     /// Waits for other replicas to confirm a write.
-    Confirmations(Box<Confirmation>),
+    Confirmations(Box<PendingConfirmation>),
     /// Waits until the requested regions have applied a revocation.
-    Receipt(Partition, VersionVector, Awaited),
+    Receipt(Partition, VersionVector, AwaitedRegions),
 }
 
-impl<W> Stop<W> {
+impl<W> AttemptError<W> {
     /// Applies `convert` to a wait, and leaves a failure unchanged.
-    pub(crate) fn map_wait<V>(self, convert: impl FnOnce(W) -> V) -> Stop<V> {
+    pub(crate) fn map_wait<V>(self, convert: impl FnOnce(W) -> V) -> AttemptError<V> {
         match self {
-            Self::Failed(failure) => Stop::Failed(failure),
-            Self::Wait(wait) => Stop::Wait(convert(wait)),
+            Self::Failed(failure) => AttemptError::Failed(failure),
+            Self::Wait(wait) => AttemptError::Wait(convert(wait)),
         }
     }
 }
 
 /// Moves a failure into the `Ok` value so that the caller can handle it, while `?` still propagates waits.
-pub(super) fn catch<T>(attempt: Attempt<T>) -> Attempt<Result<T, Failure>> {
+pub(super) fn catch_failure<T>(attempt: Attempt<T>) -> Attempt<Result<T, Failure>> {
     match attempt {
         Ok(value) => Ok(Ok(value)),
-        Err(Stop::Failed(failure)) => Ok(Err(failure)),
+        Err(AttemptError::Failed(failure)) => Ok(Err(failure)),
         Err(wait) => Err(wait),
     }
 }
 
 macro_rules! fails_attempt {
     ($($error:ty),*) => {$(
-        impl<W> From<$error> for Stop<W> {
+        impl<W> From<$error> for AttemptError<W> {
             fn from(error: $error) -> Self {
                 Self::Failed(error.into())
             }

@@ -7,10 +7,10 @@
 use bytes::Bytes;
 use crdts::CmRDT;
 use sojourn_base::status::{Failure, Reason};
-use sojourn_model::session::varint::{put, take};
+use sojourn_model::session::varint::{read_varint, write_varint};
 use sojourn_model::session::{Dot, Origin, Partition, ReplicaId, VersionVector};
 
-const VERSION: u8 = 1;
+const FORMAT_VERSION: u8 = 1;
 
 /// The maximum accepted token size, in bytes. A version vector with 1,000 origins takes about 8,000 bytes.
 const TOKEN_BYTES_MAX: usize = 64 * 1024;
@@ -28,19 +28,19 @@ impl CausalToken {
     /// Encodes a version vector as a token for a response.
     #[must_use]
     pub fn encode(partition: Partition, vector: &VersionVector) -> Bytes {
-        Bytes::copy_from_slice(&Self::encoded(partition, vector))
+        Bytes::copy_from_slice(&Self::encode_to_vec(partition, vector))
     }
 
     /// Encodes a token into a `Vec`, for callers that copy it into a response themselves.
-    pub(super) fn encoded(partition: Partition, vector: &VersionVector) -> Vec<u8> {
+    pub(super) fn encode_to_vec(partition: Partition, vector: &VersionVector) -> Vec<u8> {
         let mut token = Vec::with_capacity(8 + vector.dots.len() * 12);
-        token.push(VERSION);
-        put(&mut token, partition.0.into());
-        put(&mut token, vector.dots.len() as u64);
+        token.push(FORMAT_VERSION);
+        write_varint(&mut token, partition.0.into());
+        write_varint(&mut token, vector.dots.len() as u64);
         for (origin, seq) in &vector.dots {
-            put(&mut token, origin.replica.0.into());
-            put(&mut token, origin.incarnation.into());
-            put(&mut token, *seq);
+            write_varint(&mut token, origin.replica.0.into());
+            write_varint(&mut token, origin.incarnation.into());
+            write_varint(&mut token, *seq);
         }
         token
     }
@@ -50,32 +50,32 @@ impl CausalToken {
     /// # Errors
     /// [`Reason::MalformedToken`] if the token was not produced by `encode`.
     pub fn decode(token: &[u8]) -> Result<Self, Failure> {
-        read(token).ok_or_else(|| {
+        parse_token(token).ok_or_else(|| {
             let message = "causal_token is not a token that this cluster returned";
             Failure::new(Reason::MalformedToken, message).with("field", "options.causal_token")
         })
     }
 }
 
-fn read(token: &[u8]) -> Option<CausalToken> {
+fn parse_token(token: &[u8]) -> Option<CausalToken> {
     if token.len() > TOKEN_BYTES_MAX {
         return None;
     }
-    let mut rest = token.strip_prefix(&[VERSION])?;
-    let partition = Partition(take(&mut rest).ok()?.try_into().ok()?);
-    let count = take(&mut rest).ok()?;
+    let mut rest = token.strip_prefix(&[FORMAT_VERSION])?;
+    let partition = Partition(read_varint(&mut rest).ok()?.try_into().ok()?);
+    let count = read_varint(&mut rest).ok()?;
     let mut vector = VersionVector::new();
-    let mut last = None;
+    let mut previous_origin = None;
     for _ in 0..count {
-        let replica = ReplicaId(take(&mut rest).ok()?.try_into().ok()?);
-        let origin = Origin { replica, incarnation: take(&mut rest).ok()?.try_into().ok()? };
-        let seq = take(&mut rest).ok()?;
+        let replica = ReplicaId(read_varint(&mut rest).ok()?.try_into().ok()?);
+        let origin = Origin { replica, incarnation: read_varint(&mut rest).ok()?.try_into().ok()? };
+        let seq = read_varint(&mut rest).ok()?;
         // Accept only what `encode` produces: nonzero sequence numbers, and origins in strictly ascending
         // order.
-        if seq == 0 || last.is_some_and(|last| last >= origin) {
+        if seq == 0 || previous_origin.is_some_and(|previous_origin| previous_origin >= origin) {
             return None;
         }
-        last = Some(origin);
+        previous_origin = Some(origin);
         vector.apply(Dot { origin, seq }.into());
     }
     rest.is_empty().then_some(CausalToken { partition, vector })
@@ -87,7 +87,7 @@ mod tests {
 
     use super::*;
 
-    fn vectors() -> impl Strategy<Value = VersionVector> {
+    fn arbitrary_vector() -> impl Strategy<Value = VersionVector> {
         proptest::collection::btree_map((any::<u16>(), any::<u32>()), 1..u64::MAX, 0..8).prop_map(|entries| {
             let mut vector = VersionVector::new();
             for ((replica, incarnation), seq) in entries {
@@ -100,19 +100,19 @@ mod tests {
 
     proptest! {
         #[test]
-        fn tokens_round_trip(partition: u16, vector in vectors()) {
+        fn tokens_round_trip(partition: u16, vector in arbitrary_vector()) {
             let partition = Partition(partition);
             let token = CausalToken::encode(partition, &vector);
             prop_assert_eq!(CausalToken::decode(&token).unwrap(), CausalToken { partition, vector });
         }
 
         #[test]
-        fn arbitrary_bytes_never_panic(bytes: Vec<u8>) {
+        fn fuzz_arbitrary_bytes_never_panic(bytes: Vec<u8>) {
             let _ = CausalToken::decode(&bytes);
         }
 
         #[test]
-        fn a_cut_token_is_refused(vector in vectors(), cut in 0_usize..64) {
+        fn rejects_truncated_token(vector in arbitrary_vector(), cut in 0_usize..64) {
             let token = CausalToken::encode(Partition(7), &vector);
             let cut = cut.min(token.len() - 1);
             prop_assert_eq!(CausalToken::decode(&token[..cut]).unwrap_err().reason(), Reason::MalformedToken);
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn other_versions_and_trailing_bytes_are_refused() {
+    fn rejects_unknown_version_and_trailing_bytes() {
         let mut token = CausalToken::encode(Partition(7), &VersionVector::new()).to_vec();
         assert!(CausalToken::decode(&token).is_ok());
         token.push(0);

@@ -11,41 +11,41 @@ use sojourn_model::step::StepError;
 use sojourn_replication::Consistency;
 use sojourn_storage::engine::{Committed, Durability, EngineError, ExecuteOptions};
 
-use super::checks::check_idempotency_key;
-use super::{Attempt, Coordinator, Deadline, Denial, Progress, Stop, Target, Wait, WriteOptions};
+use super::validation::check_idempotency_key;
+use super::{Attempt, AttemptError, Coordinator, Deadline, Denial, Progress, Target, Wait, WriteOptions};
 
 /// A write's options after the policy has been applied, together with internal settings for the engine.
 #[derive(Clone, Default)]
-pub struct Terms {
+pub struct ResolvedWriteOptions {
     /// The client's options, with the policy's defaults filled in.
     pub(crate) options: WriteOptions,
     /// The limits on the session's content, or `None` to use the node's configuration.
     pub limits: Option<Arc<SessionLimits>>,
     /// Whether the response includes a receipt, for which other replicas must confirm the write.
-    pub(crate) receipt: bool,
+    pub(crate) needs_receipt: bool,
     /// Whether the session ID was randomly generated for this write, so that the engine can skip the disk
     /// lookup.
     pub(crate) is_new_key: bool,
 }
 
-impl Terms {
+impl ResolvedWriteOptions {
     /// Converts these options into the engine's options for a write to `target`.
     pub(super) fn execute_options(&self, target: Target) -> ExecuteOptions {
         let WriteOptions { consistency, durability, idempotency_key, .. } = &self.options;
         ExecuteOptions {
             durability: durability.unwrap_or_default(),
             idempotency_key: Some(idempotency_key.clone()).filter(|key| !key.is_empty()),
-            ack: self.receipt || consistency.unwrap_or_default() != Consistency::LocalOne,
+            ack: self.needs_receipt || consistency.unwrap_or_default() != Consistency::LocalOne,
             shown: target.shown,
             limits: self.limits.clone(),
-            trace: traces::current(),
+            trace: traces::current_traceparent(),
             is_new_key: self.is_new_key,
         }
     }
 }
 
 /// A command that the engine could not commit on the fast path, saved for the driver to run.
-pub struct Commit {
+pub struct PendingCommit {
     target: Target,
     command: Command,
     options: ExecuteOptions,
@@ -53,7 +53,7 @@ pub struct Commit {
 }
 
 /// A committed write that is waiting for confirmations from other replicas.
-pub struct Confirmation {
+pub struct PendingConfirmation {
     pub(super) target: Target,
     pub(super) committed: Committed,
     pub(super) level: Consistency,
@@ -61,16 +61,16 @@ pub struct Confirmation {
 
 impl Coordinator {
     /// Runs a write without a session validity check. Used for principals, policies and imported records.
-    pub async fn write(
+    pub async fn write_unchecked(
         &self,
         target: Target,
         command: Command,
-        terms: Terms,
+        resolved_options: ResolvedWriteOptions,
         deadline: Deadline,
     ) -> Result<Committed, Failure> {
         let attempt = |progress: &mut Progress| {
-            self.commit(target, &command, &terms, progress)?;
-            Self::acknowledged(target, &terms, progress).cloned()
+            self.commit(target, &command, &resolved_options, progress)?;
+            Self::require_acknowledgment(target, &resolved_options, progress).cloned()
         };
         self.drive(Wait::Admission, deadline, attempt).await
     }
@@ -81,20 +81,20 @@ impl Coordinator {
         &self,
         target: Target,
         command: &Command,
-        terms: &Terms,
+        resolved_options: &ResolvedWriteOptions,
         progress: &mut Progress,
     ) -> Attempt<()> {
         if progress.commit.is_finished() {
             return Ok(());
         }
-        check_idempotency_key(&terms.options.idempotency_key)?;
-        Self::require_token(&terms.options.causal_token, target, progress)?;
-        let options = terms.execute_options(target);
+        check_idempotency_key(&resolved_options.options.idempotency_key)?;
+        Self::require_causal_token(&resolved_options.options.causal_token, target, progress)?;
+        let options = resolved_options.execute_options(target);
         let Some((committed, block)) = self.engine.try_execute(target.key, command, &options) else {
             progress.require_admission()?;
-            let causal_token = terms.options.causal_token.clone();
-            let commit = Commit { target, command: command.clone(), options, causal_token };
-            return Err(Stop::Wait(Wait::Commit(Box::new(commit))));
+            let causal_token = resolved_options.options.causal_token.clone();
+            let commit = PendingCommit { target, command: command.clone(), options, causal_token };
+            return Err(AttemptError::Wait(Wait::Commit(Box::new(commit))));
         };
         self.counters.add_write();
         progress.unsynced_block = block.filter(|_| options.durability == Durability::Synced);
@@ -104,19 +104,19 @@ impl Coordinator {
 
     /// Returns the result of [`Self::commit`] once the write has reached its required durability and
     /// consistency level.
-    pub(super) fn acknowledged<'p>(
+    pub(super) fn require_acknowledgment<'p>(
         target: Target,
-        terms: &Terms,
+        resolved_options: &ResolvedWriteOptions,
         progress: &'p Progress,
     ) -> Attempt<&'p Committed> {
-        let committed = progress.commit.or_wait(|| Wait::Admission)?;
+        let committed = progress.commit.get_or_wait(|| Wait::Admission)?;
         if let Some(block) = progress.unsynced_block {
-            progress.sync.or_wait(|| Wait::Sync(block))?;
+            progress.sync.get_or_wait(|| Wait::Sync(block))?;
         }
-        let level = terms.options.consistency.unwrap_or_default();
+        let level = resolved_options.options.consistency.unwrap_or_default();
         if level != Consistency::LocalOne {
-            let confirmation = || Confirmation { target, committed: committed.clone(), level };
-            progress.confirmations.or_wait(|| Wait::Confirmations(Box::new(confirmation())))?;
+            let confirmation = || PendingConfirmation { target, committed: committed.clone(), level };
+            progress.confirmations.get_or_wait(|| Wait::Confirmations(Box::new(confirmation())))?;
         }
         Ok(committed)
     }
@@ -125,51 +125,51 @@ impl Coordinator {
     /// missing, expired or partial here, queries the other replicas and retries once.
     pub(super) async fn wait_for_commit(
         &self,
-        commit: Commit,
+        commit: PendingCommit,
         deadline: Deadline,
     ) -> Result<Committed, Failure> {
-        let Commit { target, command, options, causal_token } = commit;
+        let PendingCommit { target, command, options, causal_token } = commit;
         self.counters.add_write();
-        let is_of_session = target.partition != self.global();
+        let is_session_record = target.partition != self.global_partition();
         let committed = match self.engine.execute(target.key, command.clone(), &options).await {
             Err(EngineError::Refused(StepError::Partial)) => {
-                self.complete(target, deadline).await;
+                self.complete_partial_record(target, deadline).await;
                 self.engine.execute(target.key, command, &options).await
             }
-            Err(EngineError::Refused(StepError::NotFound | StepError::Expired)) if is_of_session => {
-                self.look_elsewhere(target, &causal_token, deadline).await?;
+            Err(EngineError::Refused(StepError::NotFound | StepError::Expired)) if is_session_record => {
+                self.look_up_on_replicas(target, &causal_token, deadline).await?;
                 self.engine.execute(target.key, command, &options).await
             }
             outcome => outcome,
         };
         match committed {
             Ok(committed) => Ok(committed),
-            Err(error) => Err(self.refusal(target, error).await),
+            Err(error) => Err(self.handle_rejected_write(target, error).await),
         }
     }
 
     /// Converts the engine's rejection of a write into the client's error. Also records the use of a replaced
     /// session ID.
-    pub(super) async fn refusal(&self, target: Target, error: EngineError) -> Failure {
+    pub(super) async fn handle_rejected_write(&self, target: Target, error: EngineError) -> Failure {
         match error {
             // The engine reports only that the session was revoked. The time and the reason are in the
             // record.
-            EngineError::Refused(StepError::Revoked) => self.ended(target).await,
+            EngineError::Refused(StepError::Revoked) => self.revoked_or_rotated_error(target).await,
             EngineError::Refused(StepError::Rotated) => {
-                self.note_replay(target).await;
-                self.ended(target).await
+                self.record_replay(target).await;
+                self.revoked_or_rotated_error(target).await
             }
             error => error.into(),
         }
     }
 
     /// Builds the error for a revoked session or a replaced session ID, with the details from the record.
-    async fn ended(&self, target: Target) -> Failure {
+    async fn revoked_or_rotated_error(&self, target: Target) -> Failure {
         let Ok(Some(record)) = self.engine.read(target.key).await else { return StepError::Revoked.into() };
         let now_ms = self.env.clock.wall_ms();
         match SessionView::open(&record.state, &self.decode_limits) {
-            Ok(view) if view.revocation().is_some() => Denial::revoked(&view).failure(now_ms),
-            Ok(view) => Denial::replaced(view.ids()).failure(now_ms),
+            Ok(view) if view.revocation().is_some() => Denial::revoked(&view).to_failure(now_ms),
+            Ok(view) => Denial::replaced(view.rotations()).to_failure(now_ms),
             Err(error) => error.into(),
         }
     }

@@ -6,8 +6,11 @@ use sojourn_model::command::{Command, Create};
 use sojourn_model::session::retention::OPEN_ENDED_MS;
 
 use super::principals::check_device;
-use super::write::{Before, Plan, planned};
-use super::{Attempt, Call, Coordinator, Progress, SessionChanges, Terms, WriteOptions, Written};
+use super::write::{PriorState, WritePlan, get_or_create_plan};
+use super::{
+    Attempt, Coordinator, Progress, RequestContext, ResolvedWriteOptions, SessionChanges, WriteOptions,
+    WriteResult,
+};
 
 /// A request to create a session.
 #[derive(Clone, Default)]
@@ -31,57 +34,60 @@ pub struct CreateSession {
 impl Coordinator {
     pub(super) fn create<'a>(
         &self,
-        call: Call<'a>,
+        context: RequestContext<'a>,
         request: &'a CreateSession,
-        plan: &mut Option<Plan<'a>>,
+        plan: &mut Option<WritePlan<'a>>,
         progress: &mut Progress,
-    ) -> Attempt<Written> {
+    ) -> Attempt<WriteResult> {
         progress.require_admission()?;
-        let plan = planned(plan, || self.plan_create(call, request, progress))?;
-        let (committed, progress) = self.apply(call.namespace, plan, progress)?;
-        self.written(call, committed, true, progress)
+        let plan = get_or_create_plan(plan, || self.plan_create(context, request, progress))?;
+        let (committed, progress) = self.commit_plan(context.namespace, plan, progress)?;
+        self.build_write_result(context, committed, true, progress)
     }
 
     fn plan_create<'a>(
         &self,
-        call: Call<'_>,
+        context: RequestContext<'_>,
         request: &'a CreateSession,
         progress: &Progress,
-    ) -> Attempt<Plan<'a>> {
-        let policy = &self.records.policy(call.namespace, &progress.loaded)?.policy;
-        let options = request.options.clone().with_levels_of(policy);
-        let mut limits = policy.limits(&self.limits);
+    ) -> Attempt<WritePlan<'a>> {
+        let policy = &self.directory.policy(context.namespace, &progress.loaded_records)?.policy;
+        let options = request.options.clone().with_policy_defaults(policy);
+        let mut limits = policy.effective_limits(&self.limits);
         let mut create = Create {
-            namespace: call.namespace.into(),
-            idle_timeout_ms: or_default(request.idle_timeout_ms, limits.idle_timeout_ms_default),
-            absolute_timeout_ms: or_default(request.absolute_timeout_ms, limits.absolute_timeout_ms_default),
+            namespace: context.namespace.into(),
+            idle_timeout_ms: timeout_or_default(request.idle_timeout_ms, limits.idle_timeout_ms_default),
+            absolute_timeout_ms: timeout_or_default(
+                request.absolute_timeout_ms,
+                limits.absolute_timeout_ms_default,
+            ),
             changes: request.changes.changes.clone(),
         };
         if request.clamp_timeouts {
             create.idle_timeout_ms = limits.nearest_idle_timeout_ms(create.idle_timeout_ms);
             create.absolute_timeout_ms = limits.nearest_absolute_timeout_ms(create.absolute_timeout_ms);
         }
-        if request.open_ended && policy.absolute_timeout_ms.is_none() && limits.allow_open_end() {
+        if request.open_ended && policy.absolute_timeout_ms.is_none() && limits.allows_open_ended_sessions() {
             (create.absolute_timeout_ms, limits.absolute_timeout_ms_max) = (OPEN_ENDED_MS, OPEN_ENDED_MS);
         }
-        let deadline_ms = self.engine.trusted_wall_ms()?.saturating_add(create.absolute_timeout_ms);
+        let absolute_deadline_ms = self.engine.trusted_wall_ms()?.saturating_add(create.absolute_timeout_ms);
         check_device(&request.changes.device)?;
-        Ok(Plan {
-            target: call.target,
+        Ok(WritePlan {
+            target: context.target,
             command: Cow::Owned(Command::Create(create)),
-            terms: Terms {
+            resolved_options: ResolvedWriteOptions {
                 options,
                 limits: Some(limits.into()),
-                receipt: false,
+                needs_receipt: false,
                 is_new_key: request.is_new_id,
             },
             device: &request.changes.device,
-            before: Before { principal: None, deadline_ms },
+            prior_state: PriorState { principal: None, absolute_deadline_ms },
         })
     }
 }
 
 /// Returns `requested_ms`, or `default_ms` if it is 0.
-fn or_default(asked_ms: u64, default_ms: u64) -> u64 {
-    if asked_ms == 0 { default_ms } else { asked_ms }
+fn timeout_or_default(requested_ms: u64, default_ms: u64) -> u64 {
+    if requested_ms == 0 { default_ms } else { requested_ms }
 }

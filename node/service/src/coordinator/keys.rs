@@ -10,18 +10,24 @@ use sojourn_model::session::{AuthBlock, Key, Liveness, SecretHash, SessionLimits
 use sojourn_replication::Consistency;
 use sojourn_storage::engine::Durability;
 
-use super::denial::Denier;
-use super::principals::{Listing, PolicyInForce};
-use super::progress::Loaded;
-use super::validity::Purpose;
-use super::{Attempt, Coordinator, Deadline, Denial, Progress, ReadOptions, Stop, Terms, Wait, WriteOptions};
+use super::denial::DenialHandler;
+use super::principals::{EffectivePolicy, Listing};
+use super::progress::LoadedRecords;
+use super::validity::AccessKind;
+use super::{
+    Attempt, AttemptError, Coordinator, Deadline, Denial, Progress, ReadOptions, ResolvedWriteOptions, Wait,
+    WriteOptions,
+};
 
 /// Whether a Redis key exists, according to its record, its principal and its namespace's policy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KeyStatus {
     /// The key exists. `policy_expires_at_ms` is when the policy's timeouts expire it, in milliseconds since
     /// the Unix epoch.
-    Live { policy_ends_ms: Option<u64> },
+    Live {
+        /// When the namespace's policy ends the key, in milliseconds since the Unix epoch.
+        policy_expires_at_ms: Option<u64>,
+    },
     /// The key has no record.
     Unknown,
     /// Only part of the key's record has been replicated here.
@@ -37,7 +43,7 @@ pub enum KeyStatus {
 
 /// A namespace's policy, as it applies to Redis keys.
 #[derive(Clone)]
-pub struct KeyPolicy(Arc<PolicyInForce>);
+pub struct KeyPolicy(Arc<EffectivePolicy>);
 
 impl KeyPolicy {
     pub(crate) fn settings(&self) -> &Policy {
@@ -49,12 +55,12 @@ impl KeyPolicy {
         &self.0.limits
     }
 
-    pub(crate) fn read_level(&self) -> Consistency {
-        ReadOptions::default().level(&self.0.policy)
+    pub(crate) fn read_consistency(&self) -> Consistency {
+        ReadOptions::default().effective_consistency(&self.0.policy)
     }
 
-    pub(crate) fn write_levels(&self) -> (Consistency, Durability) {
-        let options = WriteOptions::default().with_levels_of(&self.0.policy);
+    pub(crate) fn write_consistency_and_durability(&self) -> (Consistency, Durability) {
+        let options = WriteOptions::default().with_policy_defaults(&self.0.policy);
         (options.consistency.unwrap_or_default(), options.durability.unwrap_or_default())
     }
 }
@@ -62,28 +68,31 @@ impl KeyPolicy {
 impl Coordinator {
     /// Returns the namespace's policy without waiting, or `None` if it is not in memory.
     pub(crate) fn try_key_policy(&self, namespace: &str) -> Option<KeyPolicy> {
-        self.records.policy(namespace, &Loaded::default()).ok().map(KeyPolicy)
+        self.directory.policy(namespace, &LoadedRecords::default()).ok().map(KeyPolicy)
     }
 
     pub(crate) async fn key_policy(&self, namespace: &str) -> Result<KeyPolicy, Failure> {
-        self.load(|progress| self.records.policy(namespace, &progress.loaded).map(KeyPolicy)).await
+        self.drive_with_default_deadline(|progress| {
+            self.directory.policy(namespace, &progress.loaded_records).map(KeyPolicy)
+        })
+        .await
     }
 
     /// Returns a key's status and principal without waiting. [`Self::load_key_status`] is the variant that
     /// waits.
     #[inline(always)]
-    pub(crate) fn try_judge_key<'r>(
+    pub(crate) fn try_key_status<'r>(
         &self,
         key: Key,
         view: &mut SessionView<'r>,
         policy: &KeyPolicy,
         now_ms: u64,
     ) -> Attempt<(KeyStatus, &'r str)> {
-        self.key_status(key, view, policy, now_ms, &Loaded::default())
+        self.key_status(key, view, policy, now_ms, &LoadedRecords::default())
     }
 
     /// Returns a key's status, loading its principal's records if necessary.
-    pub(crate) async fn judge_key(
+    pub(crate) async fn load_key_status(
         &self,
         key: Key,
         record: &Bytes,
@@ -96,9 +105,9 @@ impl Coordinator {
                 return Ok(KeyStatus::LoggedOut);
             }
             let mut view = SessionView::open(record, &self.decode_limits)?;
-            Ok(self.key_status(key, &mut view, policy, now_ms, &progress.loaded)?.0)
+            Ok(self.key_status(key, &mut view, policy, now_ms, &progress.loaded_records)?.0)
         };
-        self.load(attempt).await
+        self.drive_with_default_deadline(attempt).await
     }
 
     /// Checks the validity of a key's session, and returns the resulting status and the principal (empty if
@@ -110,40 +119,43 @@ impl Coordinator {
         view: &mut SessionView<'r>,
         policy: &KeyPolicy,
         now_ms: u64,
-        loaded: &Loaded,
+        loaded: &LoadedRecords,
     ) -> Attempt<(KeyStatus, &'r str)> {
         // A key's name maps to its session's original ID.
-        let purpose = Purpose::Read(SecretHash::FIRST);
+        let purpose = AccessKind::Read(SecretHash::FIRST);
         let status = match self.check_validity(view, key, purpose, policy.settings(), now_ms, loaded)? {
             Ok(valid) => {
-                let status = KeyStatus::Live { policy_ends_ms: valid.policy_ends_ms };
+                let status = KeyStatus::Live { policy_expires_at_ms: valid.policy_expires_at_ms };
                 return Ok((status, valid.principal().unwrap_or_default()));
             }
             Err(Denial::Partial) => KeyStatus::Partial,
-            Err(Denial::Expired | Denial::NamespaceEnded) => KeyStatus::Expired,
+            Err(Denial::Expired | Denial::NamespaceRevoked) => KeyStatus::Expired,
             Err(Denial::Revoked(_)) => KeyStatus::Deleted,
             // A gRPC client may have rotated the session ID, so that the key's name no longer gives access to
             // the session.
-            Err(Denial::ReplacedId { .. } | Denial::UnknownId | Denial::PrincipalEnded(_)) => {
+            Err(Denial::ReplacedId { .. } | Denial::UnknownId | Denial::RevokedByPrincipal(_)) => {
                 KeyStatus::LoggedOut
             }
-            Err(Denial::Evicted(eviction)) => return Err(Stop::Wait(Wait::Eviction(eviction))),
+            Err(Denial::Evicted(eviction)) => return Err(AttemptError::Wait(Wait::Eviction(eviction))),
         };
         Ok((status, ""))
     }
 
     /// Returns this replica's record of a key, or empty bytes if there is none. First tries to complete a
     /// partial record from other replicas.
-    pub(crate) async fn key_record(&self, key: Key, deadline: Deadline) -> Result<Bytes, Failure> {
-        let target = self.by_key(key);
+    pub(crate) async fn load_key_record(&self, key: Key, deadline: Deadline) -> Result<Bytes, Failure> {
+        let target = self.target_for_key(key);
         let attempt = |progress: &mut Progress| {
-            let denier = Denier { target, causal_token: &Bytes::new(), progress };
-            let state = progress.loaded.state(&self.engine, key).map_err(|stop| denier.unreadable(stop))?;
+            let denials = DenialHandler { target, causal_token: &Bytes::new(), progress };
+            let state = progress
+                .loaded_records
+                .state(&self.engine, key)
+                .map_err(|error| denials.handle_read_error(error))?;
             let state = state.unwrap_or_default();
             let is_partial =
                 |view: SessionView<'_>| view.liveness(self.env.clock.wall_ms()) == Liveness::Partial;
             if SessionView::open(&state, &self.decode_limits).is_ok_and(is_partial) {
-                progress.rest_of_record.or_wait(|| Wait::RestOfRecord(target))?;
+                progress.record_completion.get_or_wait(|| Wait::RecordCompletion(target))?;
             }
             Ok(state)
         };
@@ -157,16 +169,16 @@ impl Coordinator {
         &self,
         key: Key,
         policy: &KeyPolicy,
-        asks_if_unknown: bool,
+        look_up_if_unknown: bool,
         deadline: Deadline,
     ) -> Result<(), Failure> {
-        if policy.read_level() != Consistency::LocalOne {
-            self.merge_from_others(self.by_key(key), policy.read_level(), deadline).await?;
+        if policy.read_consistency() != Consistency::LocalOne {
+            self.merge_from_replicas(self.target_for_key(key), policy.read_consistency(), deadline).await?;
         }
         let is_unknown = || async { matches!(self.engine.read(key).await, Ok(None)) };
-        if asks_if_unknown && is_unknown().await {
-            let wait = deadline.left_to_wait(&*self.env.clock) / 2;
-            self.lookups.complete((key, SecretHash::FIRST), wait, is_unknown).await;
+        if look_up_if_unknown && is_unknown().await {
+            let wait = deadline.wait_budget(&*self.env.clock) / 2;
+            self.lookups.complete_partial_record((key, SecretHash::FIRST), wait, is_unknown).await;
         }
         Ok(())
     }
@@ -182,30 +194,30 @@ impl Coordinator {
         deadline: Deadline,
     ) -> Result<(), Failure> {
         let listing = Listing::new(namespace, &auth.principal, key);
-        auth.epoch_seen = self.list_login(&listing, "", deadline_ms, deadline).await?;
+        auth.epoch_seen = self.add_to_session_list(&listing, "", deadline_ms, deadline).await?;
         Ok(())
     }
 
     /// Removes a key from the session list of the principal in `auth`.
     pub(crate) async fn log_out_key(&self, namespace: &str, key: Key, auth: &AuthBlock, deadline: Deadline) {
         if !auth.principal.is_empty() {
-            self.unlist(&Listing::new(namespace, &auth.principal, key), deadline).await;
+            self.remove_from_session_list(&Listing::new(namespace, &auth.principal, key), deadline).await;
         }
     }
 
     /// Copies a key's list entry into its principal's record for the current period, unless the key was
     /// already used in this period.
-    pub(crate) async fn keep_key_listed(
+    pub(crate) async fn renew_key_listing(
         &self,
         key: Key,
         view: &SessionView<'_>,
         principal: &str,
         deadline: Deadline,
     ) -> Result<(), Failure> {
-        if principal.is_empty() || !period::is_to_list_again(view, self.engine.trusted_wall_ms()?) {
+        if principal.is_empty() || !period::needs_relisting(view, self.engine.trusted_wall_ms()?) {
             return Ok(());
         }
-        self.list_again(&Listing::new(view.namespace(), principal, key), deadline).await
+        self.renew_listing(&Listing::new(view.namespace(), principal, key), deadline).await
     }
 
     /// Creates a permanent, empty record in the global partition.
@@ -215,8 +227,8 @@ impl Coordinator {
         namespace: &str,
         deadline: Deadline,
     ) -> Result<(), Failure> {
-        let create = Policy::default().create(namespace.into(), &SessionLimits::global());
+        let create = Policy::default().to_create_command(namespace.into(), &SessionLimits::global());
         let create = Create { changes: Changes::default(), ..create };
-        self.put(key, create, Terms::default(), deadline).await.map(drop)
+        self.upsert_global_record(key, create, ResolvedWriteOptions::default(), deadline).await.map(drop)
     }
 }

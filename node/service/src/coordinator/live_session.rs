@@ -52,10 +52,10 @@ impl LiveSession {
     /// The record is malformed.
     pub fn read(mut view: SessionView<'_>) -> Result<Self, DecodeError> {
         let auth = view.take_login()?;
-        Self::with_login(view, auth, &[])
+        Self::from_view_and_login(view, auth, &[])
     }
 
-    fn with_login(
+    fn from_view_and_login(
         view: SessionView<'_>,
         auth: Option<AuthView<'_>>,
         attributes: &[String],
@@ -68,16 +68,16 @@ impl LiveSession {
             last_seen_ms: view.last_seen_ms(),
             expires_at_ms: view.expires_at_ms(),
             rotated_at_ms: rotated_at_ms(&view),
-            id: Some(view.ids().current_secret()),
+            id: Some(view.rotations().current_secret()),
             auth: auth.map(AuthBlock::from),
             attributes: Vec::new(),
             counters: Vec::new(),
             sets: Vec::new(),
         };
-        let content = view.content_of(attributes)?;
-        session.attributes = owned(content.attributes);
-        session.counters = owned(content.counters);
-        session.sets = owned(content.sets);
+        let content = view.selected_content(attributes)?;
+        session.attributes = into_owned_names(content.attributes);
+        session.counters = into_owned_names(content.counters);
+        session.sets = into_owned_names(content.sets);
         Ok(session)
     }
 
@@ -108,7 +108,7 @@ pub struct LiveRecord<'r> {
 
 impl<'r> LiveRecord<'r> {
     /// Restricts the response to these attributes. An empty list selects the whole content.
-    pub(super) fn only(self, attributes: &'r [String]) -> Self {
+    pub(super) fn select_attributes(self, attributes: &'r [String]) -> Self {
         Self { attributes, ..self }
     }
 
@@ -118,16 +118,19 @@ impl<'r> LiveRecord<'r> {
     }
 
     /// Decodes the record into an owned `LiveSession`.
-    pub fn session(self) -> Result<LiveSession, DecodeError> {
+    pub fn into_session(self) -> Result<LiveSession, DecodeError> {
         let expires_at_ms = self.expires_at_ms;
-        Ok(LiveSession { expires_at_ms, ..LiveSession::with_login(self.view, self.auth, self.attributes)? })
+        Ok(LiveSession {
+            expires_at_ms,
+            ..LiveSession::from_view_and_login(self.view, self.auth, self.attributes)?
+        })
     }
 }
 
 fn rotated_at_ms(view: &SessionView<'_>) -> u64 {
-    view.ids().current().map_or(0, |rotation| rotation.stamp().wall_ms())
+    view.rotations().current().map_or(0, |rotation| rotation.stamp().wall_ms())
 }
 
-fn owned<T>(named: Vec<(&str, T)>) -> Vec<(String, T)> {
-    named.into_iter().map(|(name, held)| (name.to_owned(), held)).collect()
+fn into_owned_names<T>(entries: Vec<(&str, T)>) -> Vec<(String, T)> {
+    entries.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()
 }

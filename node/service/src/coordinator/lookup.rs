@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use sojourn_base::status::{Failure, UNASKED_REGIONS};
+use sojourn_base::status::{Failure, UNREACHABLE_REGIONS_KEY};
 use sojourn_model::session::{Liveness, SessionView};
 use sojourn_model::step::StepError;
-use sojourn_replication::{Doubt, Unknown, doubt};
+use sojourn_replication::{LookupMiss, PossiblyStaleDenial, check_denial_staleness};
 use sojourn_storage::engine::EngineError;
 
 use super::{CausalToken, Coordinator, Deadline, Target};
@@ -16,55 +16,63 @@ impl Coordinator {
     ///
     /// # Errors
     /// No replica has a valid session, or the lookup could not be completed.
-    pub(super) async fn look_elsewhere(
+    pub(super) async fn look_up_on_replicas(
         &self,
         target: Target,
         causal_token: &[u8],
         deadline: Deadline,
     ) -> Result<(), Failure> {
-        if self.doubt(target).await.is_none() {
+        if self.check_for_stale_denial(target).await.is_none() {
             return Ok(());
         }
         // A node that cannot write also cannot merge the other replicas' states, so the client must try
         // another node.
         self.engine.health()?;
-        let wait = deadline.left_to_wait(&*self.env.clock);
-        let asked = self.lookups.ask((target.key, target.shown), wait, || self.doubt(target)).await;
-        if asked.is_err() {
+        let wait = deadline.wait_budget(&*self.env.clock);
+        let lookup = self
+            .lookups
+            .verify_denial((target.key, target.shown), wait, || self.check_for_stale_denial(target))
+            .await;
+        if lookup.is_err() {
             // If the disk failed during the lookup, the responses could not be merged. Report that instead of
             // a missing session.
             self.engine.health()?;
         }
         // Unreachable regions normally make the result uncertain. But if this replica has every write that
         // the client's token covers, the session is not merely late to replicate.
-        match asked {
-            Err(Unknown::Unasked(regions)) if self.is_over_by(target, causal_token).await => {
-                Err(Failure::not_found().with(UNASKED_REGIONS, regions.join(",")))
+        match lookup {
+            Err(LookupMiss::Unasked(regions)) if self.has_token_writes(target, causal_token).await => {
+                Err(Failure::not_found().with(UNREACHABLE_REGIONS_KEY, regions.join(",")))
             }
-            asked => Ok(asked?),
+            lookup => Ok(lookup?),
         }
     }
 
     /// Returns `Some` if this replica's denial may be based on stale state, so that a lookup could change it.
     /// Returns `None` if the record or the policy cannot be read, because the request then reports that error
     /// itself.
-    async fn doubt(&self, target: Target) -> Option<Doubt> {
+    async fn check_for_stale_denial(&self, target: Target) -> Option<PossiblyStaleDenial> {
         let now_ms = self.engine.trusted_wall_ms().ok()?;
-        let Some(record) = self.engine.read(target.key).await.ok()? else { return Some(Doubt::default()) };
+        let Some(record) = self.engine.read(target.key).await.ok()? else {
+            return Some(PossiblyStaleDenial::default());
+        };
         let view = SessionView::open(&record.state, &self.decode_limits).ok()?;
         let policy = self.load_policy(view.namespace()).await.ok()?;
-        let tightened_ms = |last_seen_ms| policy.tightened_ms(view.created().wall_ms(), last_seen_ms);
-        doubt(Some(&view), &target.shown, now_ms, tightened_ms)
+        let policy_expiry_ms =
+            |last_seen_ms| policy.tightened_deadline_ms(view.created().wall_ms(), last_seen_ms);
+        check_denial_staleness(Some(&view), &target.shown, now_ms, policy_expiry_ms)
     }
 
     /// Fetches the rest of a partial record from other replicas. If no replica has it, the record stays
     /// partial and the request fails with that error.
-    pub(super) async fn complete(&self, target: Target, deadline: Deadline) {
-        let wait = deadline.left_to_wait(&*self.env.clock);
-        self.lookups.complete((target.key, target.shown), wait, || self.is_partial(target)).await;
+    pub(super) async fn complete_partial_record(&self, target: Target, deadline: Deadline) {
+        let wait = deadline.wait_budget(&*self.env.clock);
+        self.lookups
+            .complete_partial_record((target.key, target.shown), wait, || self.has_partial_record(target))
+            .await;
     }
 
-    async fn is_partial(&self, target: Target) -> bool {
+    async fn has_partial_record(&self, target: Target) -> bool {
         match self.engine.read(target.key).await {
             Ok(Some(record)) => SessionView::open(&record.state, &self.decode_limits)
                 .is_ok_and(|view| view.liveness(self.env.clock.wall_ms()) == Liveness::Partial),
@@ -75,10 +83,10 @@ impl Coordinator {
 
     /// Returns whether the causal token is a non-empty token for the session's partition, and this replica
     /// has all the writes that it covers.
-    async fn is_over_by(&self, target: Target, causal_token: &[u8]) -> bool {
+    async fn has_token_writes(&self, target: Target, causal_token: &[u8]) -> bool {
         let Ok(CausalToken { partition, vector }) = CausalToken::decode(causal_token) else { return false };
         partition == target.partition
             && !vector.dots.is_empty()
-            && self.engine.wait_for(&target.key, &vector, Duration::ZERO).await.is_ok()
+            && self.engine.wait_for_writes(&target.key, &vector, Duration::ZERO).await.is_ok()
     }
 }

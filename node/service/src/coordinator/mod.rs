@@ -9,8 +9,6 @@
 mod admission;
 mod attempt;
 mod causal_token;
-mod change;
-mod checks;
 mod commit;
 mod confirm;
 mod create;
@@ -19,7 +17,7 @@ mod denial;
 mod driver;
 mod keys;
 mod live_session;
-mod login_demand;
+mod login_requirements;
 mod lookup;
 mod operation;
 mod options;
@@ -35,6 +33,8 @@ mod rotate;
 mod router;
 mod staleness;
 mod token_wait;
+mod update;
+mod validation;
 mod validity;
 mod write;
 
@@ -50,31 +50,42 @@ use sojourn_storage::engine::Engine;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
-pub use attempt::{Attempt, Stop, Wait};
+pub use attempt::{Attempt, AttemptError, Wait};
 pub use causal_token::CausalToken;
-pub use change::{SessionChanges, TouchSession, UpdateSession};
-pub use checks::{check_namespace, check_principal, check_reason};
-pub use commit::Terms;
+pub use commit::ResolvedWriteOptions;
 pub use create::CreateSession;
 pub use deadline::Deadline;
 pub use keys::{KeyPolicy, KeyStatus};
 pub use live_session::{LiveRecord, LiveSession};
-pub use operation::{Call, Operation, Outcome};
-pub use options::{ReadOptions, WriteOptions, consistency, durability};
+pub use operation::{Operation, Outcome, RequestContext};
+pub use options::{ReadOptions, WriteOptions, consistency_from_number, durability_from_number};
 pub use policies::PolicyPage;
 pub use principals::{ListedSession, PrincipalName};
 pub use progress::Progress;
-pub use read::ReadAnswer;
+pub use read::ReadResult;
 pub use receipt::{Receipt, ReceiptQuery, ReceiptWait};
 pub use replicas::Replicas;
-pub use revoke::{RevokeSession, Revoked};
+pub use revoke::{RevokeResult, RevokeSession};
 pub use rotate::RotateSession;
-pub use router::{Place, Router};
+pub use router::{PartitionLocation, Router};
 pub use staleness::RegionStaleness;
+pub use update::{SessionChanges, TouchSession, UpdateSession};
+pub use validation::{check_namespace, check_principal, check_reason};
 pub use validity::Denial;
-pub use write::Written;
+pub use write::WriteResult;
 
-use self::principals::Records;
+// Former names of the items above.
+#[allow(deprecated, reason = "released paths keep working")]
+#[doc(hidden)]
+pub use {
+    self::options::{consistency, durability},
+    self::read::ReadAnswer,
+    self::revoke::Revoked,
+    self::router::Place,
+    self::write::Written,
+};
+
+use self::principals::DirectoryReader;
 
 /// The dependencies and settings from which a `Coordinator` is built.
 pub struct CoordinatorParts {
@@ -109,21 +120,29 @@ pub struct CoordinatorParts {
 
 /// Runs session operations on this node's replicas, and waits for the required durability and consistency.
 pub struct Coordinator {
+    /// The storage engine of this node.
     pub engine: Arc<Engine>,
     replicas: Arc<dyn Replicas>,
     lookups: Arc<Lookups>,
+    /// Maps partitions to their replicas.
     pub router: Router,
+    /// The clock, randomness and task spawning.
     pub env: Environment,
+    /// The request limits.
     pub config: ApiConfig,
     limits: SessionLimits,
+    /// The limits for decoding records.
     pub decode_limits: DecodeLimits,
+    /// The request counters.
     pub counters: Arc<Counters>,
+    /// Whether this node accepts requests.
     pub readiness: Arc<Readiness>,
     /// One permit per in-flight request, up to `api.calls_max`.
-    slots: Semaphore,
+    in_flight_slots: Semaphore,
+    /// The number of partitions in the cluster.
     pub partition_count: u32,
-    records: Records,
-    closing: CancellationToken,
+    directory: DirectoryReader,
+    shutdown: CancellationToken,
 }
 
 /// The session that a request addresses, and the ID that the client presented for it.
@@ -143,7 +162,7 @@ impl Coordinator {
     pub fn new(parts: CoordinatorParts) -> Self {
         let partition_count = parts.membership.borrow().layout.partition_count;
         Self {
-            records: Records::new(
+            directory: DirectoryReader::new(
                 parts.engine.clone(),
                 parts.lookups.clone(),
                 parts.key_secret,
@@ -154,30 +173,38 @@ impl Coordinator {
             lookups: parts.lookups,
             router: Router::new(parts.membership, parts.replica, parts.region),
             env: parts.env,
-            slots: Semaphore::new(parts.config.calls_max),
+            in_flight_slots: Semaphore::new(parts.config.calls_max),
             config: parts.config,
             limits: parts.limits,
             decode_limits: DecodeLimits::default(),
             counters: parts.counters,
             readiness: parts.readiness,
             partition_count,
-            closing: parts.closing,
+            shutdown: parts.closing,
         }
     }
 
     /// Returns whether this node serves `partition`, or else which nodes do.
     #[must_use]
-    pub fn place(&self, partition: Partition) -> Place {
-        self.router.place(partition)
+    pub fn locate_partition(&self, partition: Partition) -> PartitionLocation {
+        self.router.locate_partition(partition)
     }
 
     /// Returns the global partition, which contains principals and policies and is stored on every node.
-    fn global(&self) -> Partition {
+    fn global_partition(&self) -> Partition {
         Partition::global(self.partition_count)
     }
 
     /// Returns the target for a session key, for requests that present no session ID.
-    pub(crate) fn by_key(&self, key: Key) -> Target {
+    pub(crate) fn target_for_key(&self, key: Key) -> Target {
         Target { key, partition: self.engine.partition(&key), shown: SecretHash::FIRST }
+    }
+}
+
+impl Coordinator {
+    #[deprecated(note = "renamed to `locate_partition`")]
+    #[doc(hidden)]
+    pub fn place(&self, partition: Partition) -> PartitionLocation {
+        self.locate_partition(partition)
     }
 }

@@ -3,11 +3,11 @@
 use sojourn_base::status::Failure;
 use sojourn_model::session::DecodeError;
 
-use super::write::Plan;
+use super::write::WritePlan;
 use super::{
-    Attempt, Coordinator, CreateSession, Deadline, LiveRecord, Progress, ReadAnswer, ReadOptions, Receipt,
-    ReceiptQuery, RevokeSession, Revoked, RotateSession, Stop, Target, TouchSession, UpdateSession, Wait,
-    Written,
+    Attempt, AttemptError, Coordinator, CreateSession, Deadline, LiveRecord, Progress, ReadOptions,
+    ReadResult, Receipt, ReceiptQuery, RevokeResult, RevokeSession, RotateSession, Target, TouchSession,
+    UpdateSession, Wait, WriteResult,
 };
 
 /// An operation on one session.
@@ -30,26 +30,26 @@ pub enum Operation {
 }
 
 /// The result of an [`Operation`]. `R` is the type into which the caller encodes a read.
-pub enum Outcome<R = ReadAnswer> {
+pub enum Outcome<R = ReadResult> {
     /// The session that a read found.
     Read(R),
     /// The result of creating a session.
-    Created(Written),
+    Created(WriteResult),
     /// The result of updating a session.
-    Updated(Written),
+    Updated(WriteResult),
     /// The result of touching a session.
-    Touched(Written),
+    Touched(WriteResult),
     /// The result of rotating a session's ID.
-    Rotated(Written),
+    Rotated(WriteResult),
     /// The result of revoking a session.
-    Revoked(Revoked),
+    Revoked(RevokeResult),
     /// The receipt for an earlier revocation.
     Receipt(Receipt),
 }
 
 /// The namespace, target session and operation of a request that this node serves locally.
 #[derive(Clone, Copy)]
-pub struct Call<'a> {
+pub struct RequestContext<'a> {
     /// The session's namespace.
     pub namespace: &'a str,
     /// The session, and the ID that the client presents.
@@ -69,19 +69,19 @@ impl Coordinator {
     /// The request failed, or [`Self::resume`] must continue it.
     pub fn attempt<R>(
         &self,
-        call: Call<'_>,
-        show: impl FnOnce(LiveRecord<'_>, &[u8]) -> Result<R, DecodeError>,
+        context: RequestContext<'_>,
+        encode_read: impl FnOnce(LiveRecord<'_>, &[u8]) -> Result<R, DecodeError>,
     ) -> Attempt<Outcome<R>> {
         // Shutdown marks the node as not ready and then waits for all slots. A write therefore takes its slot
         // before it checks readiness, so that no write is accepted after the final flush to disk.
-        let _slot = match call.operation {
+        let _slot = match context.operation {
             Operation::Read(options) if !options.touch => None,
-            _ => Some(self.slots.try_acquire().map_err(|_| Stop::Wait(Wait::Admission))?),
+            _ => Some(self.in_flight_slots.try_acquire().map_err(|_| AttemptError::Wait(Wait::Admission))?),
         };
         if !self.readiness.is_ready() {
-            return Err(Stop::Wait(Wait::Admission));
+            return Err(AttemptError::Wait(Wait::Admission));
         }
-        self.advance(call, &mut None, &mut Progress::default(), show)
+        self.advance(context, &mut None, &mut Progress::default(), encode_read)
     }
 
     /// Continues a request after its attempt returned `wait`. Must be called inside [`Self::run_admitted`].
@@ -90,27 +90,39 @@ impl Coordinator {
     /// # Errors
     /// No valid session has the ID, the request is invalid, or the requested consistency or durability cannot
     /// be reached.
-    pub async fn resume(&self, call: Call<'_>, wait: Wait, deadline: Deadline) -> Result<Outcome, Failure> {
+    pub async fn resume(
+        &self,
+        context: RequestContext<'_>,
+        wait: Wait,
+        deadline: Deadline,
+    ) -> Result<Outcome, Failure> {
         let mut plan = None;
-        self.drive(wait, deadline, |progress| self.advance(call, &mut plan, progress, ReadAnswer::of)).await
+        self.drive(wait, deadline, |progress| {
+            self.advance(context, &mut plan, progress, ReadResult::from_record)
+        })
+        .await
     }
 
     /// Runs a request as far as possible without waiting. Both first and repeated attempts use this function.
     fn advance<'a, R>(
         &self,
-        call: Call<'a>,
-        plan: &mut Option<Plan<'a>>,
+        context: RequestContext<'a>,
+        plan: &mut Option<WritePlan<'a>>,
         progress: &mut Progress,
-        show: impl FnOnce(LiveRecord<'_>, &[u8]) -> Result<R, DecodeError>,
+        encode_read: impl FnOnce(LiveRecord<'_>, &[u8]) -> Result<R, DecodeError>,
     ) -> Attempt<Outcome<R>> {
-        match call.operation {
-            Operation::Read(options) => self.read(call, options, plan, progress, show).map(Outcome::Read),
-            Operation::Create(create) => self.create(call, create, plan, progress).map(Outcome::Created),
-            Operation::Update(update) => self.update(call, update, plan, progress).map(Outcome::Updated),
-            Operation::Touch(touch) => self.touch(call, touch, plan, progress).map(Outcome::Touched),
-            Operation::Rotate(rotate) => self.rotate(call, rotate, plan, progress).map(Outcome::Rotated),
-            Operation::Revoke(revoke) => self.revoke(call, revoke, plan, progress).map(Outcome::Revoked),
-            Operation::Receipt(query) => self.receipt(call.target, query, progress).map(Outcome::Receipt),
+        match context.operation {
+            Operation::Read(options) => {
+                self.read(context, options, plan, progress, encode_read).map(Outcome::Read)
+            }
+            Operation::Create(create) => self.create(context, create, plan, progress).map(Outcome::Created),
+            Operation::Update(update) => self.update(context, update, plan, progress).map(Outcome::Updated),
+            Operation::Touch(touch) => self.touch(context, touch, plan, progress).map(Outcome::Touched),
+            Operation::Rotate(rotate) => self.rotate(context, rotate, plan, progress).map(Outcome::Rotated),
+            Operation::Revoke(revoke) => self.revoke(context, revoke, plan, progress).map(Outcome::Revoked),
+            Operation::Receipt(query) => {
+                self.query_receipt(context.target, query, progress).map(Outcome::Receipt)
+            }
         }
     }
 }

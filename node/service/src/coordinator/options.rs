@@ -46,7 +46,7 @@ pub struct WriteOptions {
 impl Coordinator {
     /// Fills in an unset consistency level or durability from the namespace's policy, loading the policy only
     /// if necessary.
-    pub(super) async fn write_options(
+    pub(super) async fn resolve_write_options(
         &self,
         namespace: &str,
         options: WriteOptions,
@@ -54,13 +54,15 @@ impl Coordinator {
         if !options.needs_policy() {
             return Ok(options);
         }
-        Ok(options.with_levels_of(&*self.load_policy(namespace).await?))
+        Ok(options.with_policy_defaults(&*self.load_policy(namespace).await?))
     }
 }
 
 impl ReadOptions {
-    pub(super) fn level(&self, policy: &Policy) -> Consistency {
-        self.consistency.or_else(|| policy.read_consistency.and_then(consistency)).unwrap_or_default()
+    pub(super) fn effective_consistency(&self, policy: &Policy) -> Consistency {
+        self.consistency
+            .or_else(|| policy.read_consistency.and_then(consistency_from_number))
+            .unwrap_or_default()
     }
 }
 
@@ -70,9 +72,10 @@ impl WriteOptions {
         self.consistency.is_none() || self.durability.is_none()
     }
 
-    pub(super) fn with_levels_of(mut self, policy: &Policy) -> Self {
-        self.consistency = self.consistency.or_else(|| policy.write_consistency.and_then(consistency));
-        self.durability = self.durability.or_else(|| policy.durability.and_then(durability));
+    pub(super) fn with_policy_defaults(mut self, policy: &Policy) -> Self {
+        self.consistency =
+            self.consistency.or_else(|| policy.write_consistency.and_then(consistency_from_number));
+        self.durability = self.durability.or_else(|| policy.durability.and_then(durability_from_number));
         self
     }
 }
@@ -80,7 +83,7 @@ impl WriteOptions {
 /// Converts the number that the gRPC API and stored policies use into a consistency level. Returns `None` for
 /// 0 and for unknown numbers.
 #[must_use]
-pub fn consistency(number: u64) -> Option<Consistency> {
+pub fn consistency_from_number(number: u64) -> Option<Consistency> {
     match number {
         1 => Some(Consistency::LocalOne),
         2 => Some(Consistency::LocalQuorum),
@@ -93,10 +96,22 @@ pub fn consistency(number: u64) -> Option<Consistency> {
 /// Converts the number that the gRPC API and stored policies use into a durability. Returns `None` for 0 and
 /// for unknown numbers.
 #[must_use]
-pub fn durability(number: u64) -> Option<Durability> {
+pub fn durability_from_number(number: u64) -> Option<Durability> {
     match number {
         1 => Some(Durability::Buffered),
         2 => Some(Durability::Synced),
         _ => None,
     }
+}
+
+#[deprecated(note = "renamed to `consistency_from_number`")]
+#[doc(hidden)]
+pub fn consistency(number: u64) -> Option<Consistency> {
+    consistency_from_number(number)
+}
+
+#[deprecated(note = "renamed to `durability_from_number`")]
+#[doc(hidden)]
+pub fn durability(number: u64) -> Option<Durability> {
+    durability_from_number(number)
 }

@@ -8,14 +8,16 @@ use sojourn_model::command::Create;
 use sojourn_model::directory::Policy;
 use sojourn_model::session::{Key, SessionLimits, SessionView};
 
-use super::{Coordinator, Deadline, Receipt, ReceiptWait, Terms, WriteOptions, check_namespace};
+use super::{
+    Coordinator, Deadline, Receipt, ReceiptWait, ResolvedWriteOptions, WriteOptions, check_namespace,
+};
 
 /// The maximum number of records examined for one page of policies. The global partition also contains
 /// principals, which count toward this limit.
-const RECORDS_MAX: usize = 4_096;
+const RECORDS_EXAMINED_MAX: usize = 4_096;
 
 /// The number of records read from the engine at a time.
-const SCAN_RECORDS: usize = 256;
+const SCAN_BATCH_SIZE: usize = 256;
 
 /// One page of the list of namespace policies.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -37,7 +39,10 @@ impl Coordinator {
     }
 
     pub(super) async fn load_policy(&self, namespace: &str) -> Result<Arc<Policy>, Failure> {
-        self.load(|progress| Ok(self.records.policy(namespace, &progress.loaded)?.policy.clone())).await
+        self.drive_with_default_deadline(|progress| {
+            Ok(self.directory.policy(namespace, &progress.loaded_records)?.policy.clone())
+        })
+        .await
     }
 
     /// Sets a namespace's policy, and returns the policy that is in effect after the write.
@@ -56,9 +61,10 @@ impl Coordinator {
             let failure = Failure::new(Reason::InvalidField, error.to_string()).with("field", error.field);
             failure.with("actual", error.actual).with("allowed", format!("{} to {}", error.min, error.max))
         })?;
-        let create = policy.create(namespace.into(), &SessionLimits::global());
-        let terms = Terms { options, ..Terms::default() };
-        self.put(self.records.policy_key(namespace), create, terms, deadline).await?;
+        let create = policy.to_create_command(namespace.into(), &SessionLimits::global());
+        let resolved_options = ResolvedWriteOptions { options, ..ResolvedWriteOptions::default() };
+        self.upsert_global_record(self.directory.policy_key(namespace), create, resolved_options, deadline)
+            .await?;
         self.load_policy(namespace).await
     }
 
@@ -67,7 +73,7 @@ impl Coordinator {
     ///
     /// # Errors
     /// The write failed.
-    pub async fn end_namespace(
+    pub async fn revoke_namespace(
         &self,
         namespace: &str,
         options: WriteOptions,
@@ -75,26 +81,38 @@ impl Coordinator {
         deadline: Deadline,
     ) -> Result<Receipt, Failure> {
         check_namespace(namespace)?;
-        let awaited = self.awaited(wait, self.global())?;
+        let awaited_regions = self.resolve_awaited_regions(wait, self.global_partition())?;
         // Another region's clock may be ahead. Add the maximum clock offset to cover the sessions that it has
         // just created.
         let now_ms = self.engine.trusted_wall_ms()?;
-        let before_ms = now_ms.saturating_add(self.engine.config().clock_offset_max_ms);
+        let cutoff_ms = now_ms.saturating_add(self.engine.config().clock_offset_max_ms);
         // Never move the cutoff back: an earlier logout may have come from a node whose clock is ahead of
         // this one.
-        let before_ms = before_ms.max(self.load_policy(namespace).await?.ended_before_ms);
+        let cutoff_ms = cutoff_ms.max(self.load_policy(namespace).await?.ended_before_ms);
         let create = Create {
-            changes: Policy::end_sessions(before_ms),
-            ..Policy::default().create(namespace.into(), &SessionLimits::global())
+            changes: Policy::end_sessions(cutoff_ms),
+            ..Policy::default().to_create_command(namespace.into(), &SessionLimits::global())
         };
-        let options = self.write_options(namespace, options).await?;
-        let terms = Terms { options, receipt: true, ..Terms::default() };
-        let committed = self.put(self.records.policy_key(namespace), create, terms, deadline).await?;
-        let receipt = self.receipt_of(self.global(), &committed.applied(), &awaited, deadline).await;
+        let options = self.resolve_write_options(namespace, options).await?;
+        let resolved_options =
+            ResolvedWriteOptions { options, needs_receipt: true, ..ResolvedWriteOptions::default() };
+        let committed = self
+            .upsert_global_record(self.directory.policy_key(namespace), create, resolved_options, deadline)
+            .await?;
+        let receipt = self
+            .wait_for_receipt(
+                self.global_partition(),
+                &committed.receipt_vector(),
+                &awaited_regions,
+                deadline,
+            )
+            .await;
         // The cutoff is in the future. Wait until it has passed, or a session created right after this
         // response would be revoked too.
-        while let Some(left_ms) = before_ms.checked_sub(self.env.clock.wall_ms()).filter(|left| *left > 0) {
-            tokio::time::sleep(Duration::from_millis(left_ms)).await;
+        while let Some(remaining_ms) =
+            cutoff_ms.checked_sub(self.env.clock.wall_ms()).filter(|millis| *millis > 0)
+        {
+            tokio::time::sleep(Duration::from_millis(remaining_ms)).await;
         }
         Ok(receipt)
     }
@@ -106,16 +124,16 @@ impl Coordinator {
     /// The policies cannot be read.
     pub async fn list_policies(&self, after: Option<Key>, items_max: usize) -> Result<PolicyPage, Failure> {
         let mut page = PolicyPage { next: after, ..PolicyPage::default() };
-        let mut looked_at = 0;
-        while looked_at < RECORDS_MAX {
-            let records = self.engine.scan(self.global(), page.next, SCAN_RECORDS).await?;
-            let is_end = records.len() < SCAN_RECORDS;
-            looked_at += records.len();
+        let mut examined = 0;
+        while examined < RECORDS_EXAMINED_MAX {
+            let records = self.engine.scan(self.global_partition(), page.next, SCAN_BATCH_SIZE).await?;
+            let is_last_batch = records.len() < SCAN_BATCH_SIZE;
+            examined += records.len();
             for (key, state) in records {
                 page.next = Some(key);
                 let namespace = SessionView::open(&state, &self.decode_limits)?.namespace().to_owned();
                 // Skip the other records of the global partition, such as principals.
-                if self.records.policy_key(&namespace) != key {
+                if self.directory.policy_key(&namespace) != key {
                     continue;
                 }
                 let policy = self.load_policy(&namespace).await?;
@@ -128,11 +146,25 @@ impl Coordinator {
                     return Ok(page);
                 }
             }
-            if is_end {
+            if is_last_batch {
                 page.next = None;
                 return Ok(page);
             }
         }
         Ok(page)
+    }
+}
+
+impl Coordinator {
+    #[deprecated(note = "renamed to `revoke_namespace`")]
+    #[doc(hidden)]
+    pub async fn end_namespace(
+        &self,
+        namespace: &str,
+        options: WriteOptions,
+        wait: ReceiptWait,
+        deadline: Deadline,
+    ) -> Result<Receipt, Failure> {
+        self.revoke_namespace(namespace, options, wait, deadline).await
     }
 }

@@ -9,7 +9,7 @@ use sojourn_model::session::{Key, VersionVector};
 use sojourn_storage::engine::{Committed, Engine, Record};
 
 use super::staleness::Freshness;
-use super::{Attempt, Receipt, Stop, Wait};
+use super::{Attempt, AttemptError, Receipt, Wait};
 
 /// The state of a request between its attempts. The default value, used for a first attempt, does not
 /// allocate.
@@ -17,44 +17,44 @@ use super::{Attempt, Receipt, Stop, Wait};
 pub struct Progress {
     /// Whether the request has an in-flight slot and a deadline.
     pub(super) is_admitted: bool,
-    pub(super) loaded: Loaded,
-    pub(super) causal_token: Step,
+    pub(super) loaded_records: LoadedRecords,
+    pub(super) causal_token_wait: WaitResult,
     pub(super) freshness: Option<Freshness>,
-    pub(super) quorum: Step,
-    pub(super) lookup: Step,
-    pub(super) rest_of_record: Step,
+    pub(super) quorum_read: WaitResult,
+    pub(super) lookup: WaitResult,
+    pub(super) record_completion: WaitResult,
     /// The error of a denial whose side effect has been written. Later attempts return it, even if that write
     /// changed the session's state.
     pub(super) denial: Option<Failure>,
     /// The principal's global logouts that were known when the login was added to the session list.
-    pub(super) login: Step<VersionVector>,
-    pub(super) relisting: Step,
-    pub(super) unlisting: Step,
-    pub(super) commit: Step<Committed>,
+    pub(super) login: WaitResult<VersionVector>,
+    pub(super) listing_renewal: WaitResult,
+    pub(super) listing_removal: WaitResult,
+    pub(super) commit: WaitResult<Committed>,
     /// The log block that must be synced before the response.
     pub(super) unsynced_block: Option<u64>,
-    pub(super) sync: Step,
-    pub(super) confirmations: Step,
-    pub(super) receipt: Step<Receipt>,
+    pub(super) sync: WaitResult,
+    pub(super) confirmations: WaitResult,
+    pub(super) receipt: WaitResult<Receipt>,
 }
 
 impl Progress {
     /// Returns `Wait::Admission` unless the request has already been admitted.
     pub(super) fn require_admission(&self) -> Attempt<()> {
-        if self.is_admitted { Ok(()) } else { Err(Stop::Wait(Wait::Admission)) }
+        if self.is_admitted { Ok(()) } else { Err(AttemptError::Wait(Wait::Admission)) }
     }
 }
 
 /// The result of a wait that a request performs at most once. Empty until the wait has finished.
-pub(super) struct Step<T = ()>(Option<Result<T, Failure>>);
+pub(super) struct WaitResult<T = ()>(Option<Result<T, Failure>>);
 
-impl<T> Default for Step<T> {
+impl<T> Default for WaitResult<T> {
     fn default() -> Self {
         Self(None)
     }
 }
 
-impl<T> Step<T> {
+impl<T> WaitResult<T> {
     pub(super) fn is_finished(&self) -> bool {
         self.0.is_some()
     }
@@ -64,11 +64,11 @@ impl<T> Step<T> {
     }
 
     /// Returns the stored result, or the wait that produces it if there is no result yet.
-    pub(super) fn or_wait(&self, wait: impl FnOnce() -> Wait) -> Attempt<&T> {
+    pub(super) fn get_or_wait(&self, wait: impl FnOnce() -> Wait) -> Attempt<&T> {
         match &self.0 {
             Some(Ok(value)) => Ok(value),
-            Some(Err(failure)) => Err(Stop::Failed(failure.clone())),
-            None => Err(Stop::Wait(wait())),
+            Some(Err(failure)) => Err(AttemptError::Failed(failure.clone())),
+            None => Err(AttemptError::Wait(wait())),
         }
     }
 }
@@ -79,9 +79,9 @@ impl<T> Step<T> {
 /// The cache may evict a record before the next attempt. The request then uses its own copy instead of
 /// reloading the record indefinitely.
 #[derive(Default)]
-pub(super) struct Loaded(Vec<(Key, Result<Option<Record>, Failure>)>);
+pub(super) struct LoadedRecords(Vec<(Key, Result<Option<Record>, Failure>)>);
 
-impl Loaded {
+impl LoadedRecords {
     pub(super) fn add(&mut self, key: Key, read: Result<Option<Record>, Failure>) {
         self.0.push((key, read));
     }
@@ -94,25 +94,25 @@ impl Loaded {
     /// Returns a session's record and version vector from the engine's cache or from this request's copy, or
     /// else a wait to load it.
     pub(super) fn record(&self, engine: &Engine, key: Key) -> Attempt<Option<Record>> {
-        engine.try_read(key).map_or_else(|| self.copy(key, Wait::Record), Ok)
+        engine.try_read(key).map_or_else(|| self.saved_record(key, Wait::Record), Ok)
     }
 
     /// Returns a session's encoded state from the engine's cache or from this request's copy, or else a wait
     /// to load it.
     pub(super) fn state(&self, engine: &Engine, key: Key) -> Attempt<Option<Bytes>> {
-        engine.try_state(key).map_or_else(|| self.copy_of_state(key, Wait::Record), Ok)
+        engine.try_read_state(key).map_or_else(|| self.saved_state(key, Wait::Record), Ok)
     }
 
-    pub(super) fn copy_of_state(&self, key: Key, load: fn(Key) -> Wait) -> Attempt<Option<Bytes>> {
-        Ok(self.copy(key, load)?.map(|record| record.state))
+    pub(super) fn saved_state(&self, key: Key, make_wait: fn(Key) -> Wait) -> Attempt<Option<Bytes>> {
+        Ok(self.saved_record(key, make_wait)?.map(|record| record.state))
     }
 
     /// Returns this request's copy of a record, or the wait from `make_wait` if the record has not been
     /// loaded.
-    fn copy(&self, key: Key, load: fn(Key) -> Wait) -> Attempt<Option<Record>> {
+    fn saved_record(&self, key: Key, make_wait: fn(Key) -> Wait) -> Attempt<Option<Record>> {
         match self.0.iter().find(|(loaded, _)| *loaded == key) {
             Some((_, read)) => Ok(read.clone()?),
-            None => Err(Stop::Wait(load(key))),
+            None => Err(AttemptError::Wait(make_wait(key))),
         }
     }
 }

@@ -2,22 +2,22 @@
 //! requires it.
 
 use bytes::Bytes;
-use sojourn_base::status::{Failure, ID_TAKEN_UNTIL_MS, Reason};
+use sojourn_base::status::{Failure, ID_TAKEN_UNTIL_MS_KEY, Reason};
 use sojourn_model::session::{DecodeError, SessionView};
-use sojourn_replication::{Consistency, Fetched, ReadShortfall};
+use sojourn_replication::{Consistency, PeerRecord, ReadShortfall};
 use sojourn_storage::engine::Durability;
 
-use super::denial::Denier;
-use super::validity::Purpose;
-use super::write::Plan;
+use super::denial::DenialHandler;
+use super::validity::AccessKind;
+use super::write::WritePlan;
 use super::{
-    Attempt, Call, CausalToken, Coordinator, Deadline, LiveRecord, LiveSession, Progress, ReadOptions,
-    RegionStaleness, Stop, Target, TouchSession, Wait, WriteOptions,
+    Attempt, AttemptError, CausalToken, Coordinator, Deadline, LiveRecord, LiveSession, Progress,
+    ReadOptions, RegionStaleness, RequestContext, Target, TouchSession, Wait, WriteOptions,
 };
 
 /// The result of a read: the session and the response metadata.
 #[derive(Clone, Debug, PartialEq)]
-pub struct ReadAnswer {
+pub struct ReadResult {
     /// The session's content, login and deadlines.
     pub session: LiveSession,
     /// A token for all the writes that this response reflects.
@@ -33,24 +33,24 @@ pub struct ReadAnswer {
 impl Coordinator {
     pub(super) fn read<'a, R>(
         &self,
-        call: Call<'a>,
+        context: RequestContext<'a>,
         options: &ReadOptions,
-        plan: &mut Option<Plan<'a>>,
+        plan: &mut Option<WritePlan<'a>>,
         progress: &mut Progress,
-        show: impl FnOnce(LiveRecord<'_>, &[u8]) -> Result<R, DecodeError>,
+        encode_read: impl FnOnce(LiveRecord<'_>, &[u8]) -> Result<R, DecodeError>,
     ) -> Attempt<R> {
-        Self::require_token(&options.causal_token, call.target, progress)?;
-        if options.asks_staleness() && progress.freshness.is_none() {
+        Self::require_causal_token(&options.causal_token, context.target, progress)?;
+        if options.needs_staleness() && progress.freshness.is_none() {
             // The freshness snapshot must predate every record that the read loads. Require admission first,
             // because a first attempt's progress is discarded.
             progress.require_admission()?;
-            progress.freshness = Some(self.freshness(options, call.target));
+            progress.freshness = Some(self.capture_freshness(options, context.target));
         }
         if options.touch {
-            self.touch_before_read(call, options, plan, progress)?;
+            self.touch_before_read(context, options, plan, progress)?;
         }
-        let read = self.read_record(call, options, progress, show);
-        if !matches!(read, Err(Stop::Wait(_))) {
+        let read = self.read_record(context, options, progress, encode_read);
+        if !matches!(read, Err(AttemptError::Wait(_))) {
             self.counters.add_reads(1);
         }
         read
@@ -61,14 +61,15 @@ impl Coordinator {
     /// because other replicas are slow to confirm it.
     fn touch_before_read<'a>(
         &self,
-        call: Call<'a>,
+        context: RequestContext<'a>,
         options: &ReadOptions,
-        plan: &mut Option<Plan<'a>>,
+        plan: &mut Option<WritePlan<'a>>,
         progress: &mut Progress,
     ) -> Attempt<()> {
         // A quorum read waits after the touch, and only an admitted request may wait once it has changed something.
-        if options.level(&self.records.policy(call.namespace, &progress.loaded)?.policy)
-            != Consistency::LocalOne
+        if options.effective_consistency(
+            &self.directory.policy(context.namespace, &progress.loaded_records)?.policy,
+        ) != Consistency::LocalOne
         {
             progress.require_admission()?;
         }
@@ -78,106 +79,112 @@ impl Coordinator {
             causal_token: options.causal_token.clone(),
             ..WriteOptions::default()
         };
-        self.touch(call, &TouchSession { options, ..TouchSession::default() }, plan, progress).map(drop)
+        self.touch(context, &TouchSession { options, ..TouchSession::default() }, plan, progress).map(drop)
     }
 
     fn read_record<R>(
         &self,
-        Call { namespace, target, .. }: Call<'_>,
+        RequestContext { namespace, target, .. }: RequestContext<'_>,
         options: &ReadOptions,
         progress: &Progress,
-        show: impl FnOnce(LiveRecord<'_>, &[u8]) -> Result<R, DecodeError>,
+        encode_read: impl FnOnce(LiveRecord<'_>, &[u8]) -> Result<R, DecodeError>,
     ) -> Attempt<R> {
-        let policy = &self.records.policy(namespace, &progress.loaded)?.policy;
-        let level = options.level(policy);
+        let policy = &self.directory.policy(namespace, &progress.loaded_records)?.policy;
+        let level = options.effective_consistency(policy);
         if level != Consistency::LocalOne {
-            progress.quorum.or_wait(|| Wait::Quorum(target, level))?;
+            progress.quorum_read.get_or_wait(|| Wait::Quorum(target, level))?;
         }
         let now_ms = self.now_ms(progress)?;
-        let denier = Denier { target, causal_token: &options.causal_token, progress };
-        let record =
-            progress.loaded.record(&self.engine, target.key).map_err(|stop| denier.unreadable(stop))?;
+        let denials = DenialHandler { target, causal_token: &options.causal_token, progress };
+        let record = progress
+            .loaded_records
+            .record(&self.engine, target.key)
+            .map_err(|error| denials.handle_read_error(error))?;
         let Some(record) = record else {
             // If the lookup's outcome is already known, fail immediately, so that a flood of unknown IDs does
             // not use up in-flight slots.
             if !progress.is_admitted
-                && let Some(unknown) = self.lookups.known(&(target.key, target.shown))
+                && let Some(unknown) = self.lookups.immediate_miss(&(target.key, target.shown))
             {
-                return Err(Stop::Failed(unknown.into()));
+                return Err(AttemptError::Failed(unknown.into()));
             }
-            return Err(denier.not_found());
+            return Err(denials.not_found());
         };
-        let with_id_taken = |stop| self.with_id_taken(stop, &record.state);
-        denier.repeat().map_err(with_id_taken)?;
+        let add_retention = |error| self.with_id_retention(error, &record.state);
+        denials.check_earlier_denial().map_err(add_retention)?;
 
         let mut view = SessionView::open(&record.state, &self.decode_limits)?;
-        let purpose = Purpose::Read(target.shown);
+        let purpose = AccessKind::Read(target.shown);
         let verdict =
-            self.check_validity(&mut view, target.key, purpose, policy, now_ms, &progress.loaded)?;
-        let valid = verdict.map_err(|denial| with_id_taken(denier.deny(denial, now_ms)))?;
+            self.check_validity(&mut view, target.key, purpose, policy, now_ms, &progress.loaded_records)?;
+        let valid = verdict.map_err(|denial| add_retention(denials.deny(denial, now_ms)))?;
         let has_principal = valid.principal().is_some();
         let mut live = valid.into_record(view, now_ms);
         options.check_login(live.auth.as_ref(), now_ms)?;
         if let Some(freshness) = &progress.freshness {
-            live.staleness = self.staleness(freshness, has_principal)?;
+            live.staleness = self.check_staleness(freshness, has_principal)?;
         }
-        let causal_token = CausalToken::encoded(target.partition, &record.vector);
-        Ok(show(live.only(&options.attributes), &causal_token)?)
+        let causal_token = CausalToken::encode_to_vec(target.partition, &record.vector);
+        Ok(encode_read(live.select_attributes(&options.attributes), &causal_token)?)
     }
 
     /// Adds to a not-found or revoked error the time until which the session ID cannot be reused.
-    fn with_id_taken(&self, stop: Stop, state: &Bytes) -> Stop {
-        match (stop, SessionView::open(state, &self.decode_limits)) {
-            (Stop::Failed(failure), Ok(view))
+    fn with_id_retention(&self, error: AttemptError, state: &Bytes) -> AttemptError {
+        match (error, SessionView::open(state, &self.decode_limits)) {
+            (AttemptError::Failed(failure), Ok(view))
                 if matches!(failure.reason(), Reason::SessionNotFound | Reason::SessionRevoked) =>
             {
-                failure.with(ID_TAKEN_UNTIL_MS, view.head().retained_until_ms()).into()
+                failure.with(ID_TAKEN_UNTIL_MS_KEY, view.without_content().retained_until_ms()).into()
             }
-            (stop, _) => stop,
+            (error, _) => error,
         }
     }
 
     /// Fetches the session from as many replicas as the consistency level requires, and merges their states
     /// into this replica.
-    pub(super) async fn merge_from_others(
+    pub(super) async fn merge_from_replicas(
         &self,
         target: Target,
         level: Consistency,
         deadline: Deadline,
     ) -> Result<(), Failure> {
-        let wait = deadline.left_to_wait(&*self.env.clock);
+        let wait = deadline.wait_budget(&*self.env.clock);
         let fetched = self.replicas.fetch(target.key, level, wait).await;
-        let fetched = fetched.map_err(|short| unanswered(&short))?;
+        let fetched = fetched.map_err(|shortfall| read_consistency_not_reached(&shortfall))?;
         if sojourn_model::injected_bug!(QuorumReadIsNotMerged) {
             return Ok(());
         }
-        for (state, covered) in fetched.into_iter().filter_map(Fetched::into_state) {
+        for (state, covered) in fetched.into_iter().filter_map(PeerRecord::into_state) {
             self.engine.merge_states(target.partition, vec![(target.key, state)], covered).await?;
         }
         Ok(())
     }
 }
 
-impl ReadAnswer {
+impl ReadResult {
     /// Builds an owned result from a borrowed record and its causal token.
     ///
     /// # Errors
     /// The record is malformed.
-    pub fn of(mut record: LiveRecord<'_>, causal_token: &[u8]) -> Result<Self, DecodeError> {
+    pub fn from_record(mut record: LiveRecord<'_>, causal_token: &[u8]) -> Result<Self, DecodeError> {
         Ok(Self {
             causal_token: Bytes::copy_from_slice(causal_token),
             id_replaced: record.id_replaced,
             staleness: std::mem::take(&mut record.staleness),
             answered_at_ms: record.now_ms,
-            session: record.session()?,
+            session: record.into_session()?,
         })
     }
 }
 
-fn unanswered(short: &ReadShortfall) -> Failure {
+fn read_consistency_not_reached(shortfall: &ReadShortfall) -> Failure {
     let message = "too few replicas responded in time";
     let failure = Failure::new(Reason::ReadConsistencyNotReached, message);
     failure
-        .with("reached", super::confirm::by_region(&short.reached))
-        .with("missing", super::confirm::by_region(&short.missing))
+        .with("reached", super::confirm::format_region_counts(&shortfall.reached))
+        .with("missing", super::confirm::format_region_counts(&shortfall.missing))
 }
+
+#[deprecated(note = "renamed to `ReadResult`")]
+#[doc(hidden)]
+pub type ReadAnswer = ReadResult;

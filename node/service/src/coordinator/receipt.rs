@@ -37,10 +37,10 @@ pub struct ReceiptQuery {
 }
 
 /// The names of the regions that a receipt waits for.
-pub struct Awaited(BTreeSet<String>);
+pub struct AwaitedRegions(BTreeSet<String>);
 
-impl Awaited {
-    fn is_reached(&self, coverage: &Coverage) -> bool {
+impl AwaitedRegions {
+    fn are_all_complete(&self, coverage: &Coverage) -> bool {
         let is_complete = |region: &String| coverage.get(region).is_none_or(|region| region.complete);
         self.0.iter().all(is_complete)
     }
@@ -52,29 +52,41 @@ impl Coordinator {
     ///
     /// # Errors
     /// `wait` sets both of its fields, or names a region that does not store the partition.
-    pub(super) fn awaited(&self, wait: ReceiptWait, partition: Partition) -> Result<Awaited, Failure> {
-        let known = self.regions_of(partition);
+    pub(super) fn resolve_awaited_regions(
+        &self,
+        wait: ReceiptWait,
+        partition: Partition,
+    ) -> Result<AwaitedRegions, Failure> {
+        let known_regions = self.partition_regions(partition);
         if wait.all && !wait.regions.is_empty() {
-            return Err(Failure::field("wait.regions", "empty if wait.all is set"));
+            return Err(Failure::invalid_field("wait.regions", "empty if wait.all is set"));
         }
-        if !wait.regions.iter().all(|region| known.contains(region)) {
-            let names = known.into_iter().collect::<Vec<_>>().join(", ");
-            return Err(Failure::field("wait.regions", &format!("a subset of {names}")));
+        if !wait.regions.iter().all(|region| known_regions.contains(region)) {
+            let names = known_regions.into_iter().collect::<Vec<_>>().join(", ");
+            return Err(Failure::invalid_field("wait.regions", &format!("a subset of {names}")));
         }
-        Ok(self.awaited_unchecked(&wait, partition))
+        Ok(self.awaited_regions_unchecked(&wait, partition))
     }
 
     /// Returns the regions to wait for, for a `wait` that [`Self::resolve_awaited_regions`] has already
     /// validated. A region that has since left the cluster counts as complete.
-    pub(super) fn awaited_unchecked(&self, wait: &ReceiptWait, partition: Partition) -> Awaited {
-        Awaited(if wait.all { self.regions_of(partition) } else { wait.regions.iter().cloned().collect() })
+    pub(super) fn awaited_regions_unchecked(
+        &self,
+        wait: &ReceiptWait,
+        partition: Partition,
+    ) -> AwaitedRegions {
+        AwaitedRegions(if wait.all {
+            self.partition_regions(partition)
+        } else {
+            wait.regions.iter().cloned().collect()
+        })
     }
 
-    fn regions_of(&self, partition: Partition) -> BTreeSet<String> {
+    fn partition_regions(&self, partition: Partition) -> BTreeSet<String> {
         self.replicas.coverage(partition, &VersionVector::new()).into_keys().collect()
     }
 
-    pub(super) fn receipt(
+    pub(super) fn query_receipt(
         &self,
         target: Target,
         query: &ReceiptQuery,
@@ -82,18 +94,19 @@ impl Coordinator {
     ) -> Attempt<Receipt> {
         progress.require_admission()?;
         let partition = target.partition;
-        let vector = revocation(&query.token, partition)?;
+        let vector = decode_receipt_token(&query.token, partition)?;
         // Validate only before the wait, so that a region that leaves in the meantime does not fail the
         // request.
         if !progress.receipt.is_finished() {
-            self.awaited(query.wait.clone(), partition)?;
+            self.resolve_awaited_regions(query.wait.clone(), partition)?;
         }
-        let wait =
-            || Wait::Receipt(partition, vector.clone(), self.awaited_unchecked(&query.wait, partition));
-        let mut receipt = progress.receipt.or_wait(wait)?.clone();
+        let wait = || {
+            Wait::Receipt(partition, vector.clone(), self.awaited_regions_unchecked(&query.wait, partition))
+        };
+        let mut receipt = progress.receipt.get_or_wait(wait)?.clone();
         // Version vectors also cover skipped writes. If the revocation was lost, no region may be reported as
         // having applied it.
-        if self.is_lost(target, &vector, progress)? {
+        if self.is_revocation_lost(target, &vector, progress)? {
             for region in receipt.regions.values_mut() {
                 (region.complete, region.holding) = (false, 0);
             }
@@ -112,48 +125,53 @@ impl Coordinator {
         wait: ReceiptWait,
         deadline: Deadline,
     ) -> Result<Receipt, Failure> {
-        let partition = self.global();
-        let vector = revocation(token, partition)?;
-        let awaited = self.awaited(wait, partition)?;
-        Ok(self.receipt_of(partition, &vector, &awaited, deadline).await)
+        let partition = self.global_partition();
+        let vector = decode_receipt_token(token, partition)?;
+        let awaited = self.resolve_awaited_regions(wait, partition)?;
+        Ok(self.wait_for_receipt(partition, &vector, &awaited, deadline).await)
     }
 
     /// Waits until the awaited regions have the writes in `vector` or the deadline is near, and returns the
     /// receipt.
-    pub(super) async fn receipt_of(
+    pub(super) async fn wait_for_receipt(
         &self,
         partition: Partition,
         vector: &VersionVector,
-        awaited: &Awaited,
+        awaited: &AwaitedRegions,
         deadline: Deadline,
     ) -> Receipt {
-        let wait = deadline.left_to_wait(&*self.env.clock);
-        let is_reached = |coverage: &Coverage| awaited.is_reached(coverage);
-        let wanted = self.engine.receipt_vector(partition, vector.clone());
-        let regions = self.replicas.wait_coverage(partition, &wanted, &is_reached, wait).await;
+        let wait = deadline.wait_budget(&*self.env.clock);
+        let is_complete = |coverage: &Coverage| awaited.are_all_complete(coverage);
+        let required_vector = self.engine.receipt_vector(partition, vector.clone());
+        let regions = self.replicas.wait_coverage(partition, &required_vector, &is_complete, wait).await;
         Receipt { regions, token: CausalToken::encode(partition, vector) }
     }
 
     /// Returns whether the revocation was lost: this replica's version vector covers it, but the session is
     /// still valid. That happens if the write was skipped because no node had it anymore.
-    fn is_lost(&self, target: Target, vector: &VersionVector, progress: &Progress) -> Attempt<bool> {
-        if self.engine.lacking(target.partition, vector) > 0 {
+    fn is_revocation_lost(
+        &self,
+        target: Target,
+        vector: &VersionVector,
+        progress: &Progress,
+    ) -> Attempt<bool> {
+        if self.engine.count_missing(target.partition, vector) > 0 {
             return Ok(false);
         }
-        let Some(state) = progress.loaded.state(&self.engine, target.key)? else { return Ok(false) };
+        let Some(state) = progress.loaded_records.state(&self.engine, target.key)? else { return Ok(false) };
         let view = SessionView::open(&state, &self.decode_limits)?;
         Ok(view.liveness(self.engine.trusted_wall_ms()?) == Liveness::Live)
     }
 }
 
 /// Decodes a receipt token into its version vector, and checks that the token belongs to `partition`.
-fn revocation(token: &[u8], partition: Partition) -> Result<VersionVector, Failure> {
-    let of_another = || Failure::field("token", "the token from a revocation response");
+fn decode_receipt_token(token: &[u8], partition: Partition) -> Result<VersionVector, Failure> {
+    let wrong_token = || Failure::invalid_field("token", "the token from a revocation response");
     let token = CausalToken::decode(token).map_err(|failure| failure.with("field", "token"))?;
     if token.partition == partition && !token.vector.dots.is_empty() {
         Ok(token.vector)
     } else {
-        Err(of_another())
+        Err(wrong_token())
     }
 }
 
@@ -165,31 +183,34 @@ mod tests {
 
     use super::*;
 
-    fn token(partition: u16, seq: u64) -> Vec<u8> {
+    fn encode_token(partition: u16, seq: u64) -> Vec<u8> {
         let origin = Origin { replica: ReplicaId(1), incarnation: 1 };
         let vector = crdts::Dot::new(origin, seq).into();
         CausalToken::encode(Partition(partition), &vector).to_vec()
     }
 
     #[test]
-    fn a_token_must_be_of_the_session() {
-        assert_eq!(revocation(&token(3, 9), Partition(3)).unwrap().dots.len(), 1);
-        assert_eq!(revocation(&token(3, 9), Partition(4)).unwrap_err().reason(), Reason::InvalidField);
-        let empty = CausalToken::encode(Partition(3), &VersionVector::new());
-        assert_eq!(revocation(&empty, Partition(3)).unwrap_err().reason(), Reason::InvalidField);
-        let damaged = revocation(b"no", Partition(3)).unwrap_err().into_error();
+    fn rejects_foreign_empty_and_malformed_receipt_tokens() {
+        assert_eq!(decode_receipt_token(&encode_token(3, 9), Partition(3)).unwrap().dots.len(), 1);
         assert_eq!(
-            (damaged.reason.as_str(), damaged.metadata["field"].as_str()),
+            decode_receipt_token(&encode_token(3, 9), Partition(4)).unwrap_err().reason(),
+            Reason::InvalidField
+        );
+        let empty = CausalToken::encode(Partition(3), &VersionVector::new());
+        assert_eq!(decode_receipt_token(&empty, Partition(3)).unwrap_err().reason(), Reason::InvalidField);
+        let corrupt = decode_receipt_token(b"no", Partition(3)).unwrap_err().into_error();
+        assert_eq!(
+            (corrupt.reason.as_str(), corrupt.metadata["field"].as_str()),
             ("MALFORMED_TOKEN", "token")
         );
     }
 
     #[test]
-    fn a_region_is_reached_when_all_its_replicas_are() {
+    fn wait_ends_when_all_awaited_regions_are_complete() {
         let region = |complete| RegionCoverage { holding: 2, replicas: 3, complete };
         let regions = Coverage::from([("eu".to_owned(), region(true)), ("us".to_owned(), region(false))]);
-        let awaits = |names: &[&str]| Awaited(names.iter().map(|name| (*name).to_owned()).collect());
-        assert!(awaits(&["eu"]).is_reached(&regions) && awaits(&[]).is_reached(&regions));
-        assert!(!awaits(&["eu", "us"]).is_reached(&regions));
+        let awaits = |names: &[&str]| AwaitedRegions(names.iter().map(|name| (*name).to_owned()).collect());
+        assert!(awaits(&["eu"]).are_all_complete(&regions) && awaits(&[]).are_all_complete(&regions));
+        assert!(!awaits(&["eu", "us"]).are_all_complete(&regions));
     }
 }

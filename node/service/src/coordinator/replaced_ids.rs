@@ -5,8 +5,8 @@ use sojourn_model::command::Command;
 use sojourn_model::session::{Register, Rotation, SessionView};
 use sojourn_storage::engine::ExecuteOptions;
 
-use super::validity::{Purpose, check_id};
-use super::{Call, Coordinator, Deadline, Denial, Operation, RevokeSession, Target, Wait};
+use super::validity::{AccessKind, check_id};
+use super::{Coordinator, Deadline, Denial, Operation, RequestContext, RevokeSession, Target, Wait};
 
 impl Coordinator {
     /// Rejects an ID that the session never had or no longer has. The use of a replaced ID is recorded as a
@@ -17,18 +17,18 @@ impl Coordinator {
         target: Target,
         now_ms: u64,
     ) -> Result<(), Failure> {
-        let Err(denial) = check_id(ids, Purpose::Write(target.shown), now_ms) else { return Ok(()) };
+        let Err(denial) = check_id(ids, AccessKind::Write(target.shown), now_ms) else { return Ok(()) };
         if matches!(denial, Denial::ReplacedId { .. }) {
-            self.note_replay(target).await;
+            self.record_replay(target).await;
         }
-        Err(denial.failure(now_ms))
+        Err(denial.to_failure(now_ms))
     }
 
     /// Counts a replay in the metrics, and records it in the session unless this node has recently recorded
     /// one.
-    pub(super) async fn note_replay(&self, target: Target) {
+    pub(super) async fn record_replay(&self, target: Target) {
         self.counters.add_replay();
-        if !self.router.is_here(target.partition) || !self.is_mark_due(target).await {
+        if !self.router.serves_partition(target.partition) || !self.should_record_replay(target).await {
             return;
         }
         let options = ExecuteOptions { shown: target.shown, ..ExecuteOptions::default() };
@@ -45,7 +45,7 @@ impl Coordinator {
     ///
     /// # Errors
     /// The write failed, so the session may still be valid.
-    pub async fn end_by_replaced_id(
+    pub async fn revoke_after_replay(
         &self,
         namespace: &str,
         target: Target,
@@ -57,16 +57,29 @@ impl Coordinator {
             return Ok(());
         }
         // The presented ID would be rejected as replaced, so the revocation uses the session's current ID.
-        let target = Target { shown: view.ids().current_secret(), ..target };
+        let target = Target { shown: view.rotations().current_secret(), ..target };
         let revoke = RevokeSession { reason: "replaced_id".to_owned(), ..RevokeSession::default() };
-        let call = Call { namespace, target, operation: &Operation::Revoke(revoke) };
-        self.resume(call, Wait::Admission, deadline).await.map(drop)
+        let context = RequestContext { namespace, target, operation: &Operation::Revoke(revoke) };
+        self.resume(context, Wait::Admission, deadline).await.map(drop)
     }
 
-    async fn is_mark_due(&self, target: Target) -> bool {
+    async fn should_record_replay(&self, target: Target) -> bool {
         let Ok(now_ms) = self.engine.trusted_wall_ms() else { return false };
         let Ok(Some(record)) = self.engine.read(target.key).await else { return false };
         SessionView::open(&record.state, &self.decode_limits)
-            .is_ok_and(|view| view.replays().is_due(self.router.own(), now_ms))
+            .is_ok_and(|view| view.replays().may_record(self.router.local_replica(), now_ms))
+    }
+}
+
+impl Coordinator {
+    #[deprecated(note = "renamed to `revoke_after_replay`")]
+    #[doc(hidden)]
+    pub async fn end_by_replaced_id(
+        &self,
+        namespace: &str,
+        target: Target,
+        deadline: Deadline,
+    ) -> Result<(), Failure> {
+        self.revoke_after_replay(namespace, target, deadline).await
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use sojourn_model::session::{Dot, Key, Partition, VersionVector};
-use sojourn_replication::{AckShortfall, Consistency, Coverage, Fetched, ReadShortfall, Replication};
+use sojourn_replication::{AckShortfall, Consistency, Coverage, PeerRecord, ReadShortfall, Replication};
 
 /// The replication operations that the coordinator needs. The simulator provides its own implementation.
 #[async_trait]
@@ -25,7 +25,7 @@ pub trait Replicas: Send + Sync + 'static {
         key: Key,
         level: Consistency,
         timeout: Duration,
-    ) -> Result<Vec<Fetched>, ReadShortfall>;
+    ) -> Result<Vec<PeerRecord>, ReadShortfall>;
 
     /// Returns which regions are known to have all the writes in `vector`.
     fn coverage(&self, partition: Partition, vector: &VersionVector) -> Coverage;
@@ -62,7 +62,7 @@ impl Replicas for Replication {
         key: Key,
         level: Consistency,
         timeout: Duration,
-    ) -> Result<Vec<Fetched>, ReadShortfall> {
+    ) -> Result<Vec<PeerRecord>, ReadShortfall> {
         Self::fetch(self, key, level, timeout).await
     }
 

@@ -7,9 +7,11 @@ use sojourn_model::command::{Command, Reply, Rotate, Update};
 use sojourn_model::session::rotation::GRACE_MS_MAX;
 use sojourn_model::session::{SecretHash, SessionView};
 
-use super::attempt::catch;
-use super::write::{Plan, planned};
-use super::{Attempt, Call, Coordinator, Progress, SessionChanges, Target, Wait, WriteOptions, Written};
+use super::attempt::catch_failure;
+use super::write::{WritePlan, get_or_create_plan};
+use super::{
+    Attempt, Coordinator, Progress, RequestContext, SessionChanges, Target, Wait, WriteOptions, WriteResult,
+};
 
 /// The default grace period for the old ID after a rotation without a login, in milliseconds.
 const GRACE_MS_DEFAULT: u64 = 30_000;
@@ -30,7 +32,7 @@ pub struct RotateSession {
     pub return_session: bool,
     /// Whether to revoke the session if the presented ID was already replaced, which suggests that the ID was
     /// stolen.
-    pub end_if_replaced: bool,
+    pub revoke_if_replaced: bool,
     /// The write's consistency level, durability, idempotency key and causal token.
     pub options: WriteOptions,
 }
@@ -38,15 +40,16 @@ pub struct RotateSession {
 impl Coordinator {
     pub(super) fn rotate<'a>(
         &self,
-        call: Call<'a>,
+        context: RequestContext<'a>,
         request: &'a RotateSession,
-        plan: &mut Option<Plan<'a>>,
+        plan: &mut Option<WritePlan<'a>>,
         progress: &mut Progress,
-    ) -> Attempt<Written> {
+    ) -> Attempt<WriteResult> {
         progress.require_admission()?;
-        let rotated = Call { target: Target { shown: request.new_id, ..call.target }, ..call };
-        let plan = planned(plan, || self.plan_rotate(call, rotated, request, progress))?;
-        let (committed, progress) = self.apply(call.namespace, plan, progress)?;
+        let rotated =
+            RequestContext { target: Target { shown: request.new_id, ..context.target }, ..context };
+        let plan = get_or_create_plan(plan, || self.plan_rotate(context, rotated, request, progress))?;
+        let (committed, progress) = self.commit_plan(context.namespace, plan, progress)?;
         // For a known idempotency key, the engine returns the original write's reply. Any other reply means
         // that the key was reused.
         if committed.reply != (Reply::Rotated { secret: request.new_id }) {
@@ -54,48 +57,50 @@ impl Coordinator {
             let failure = Failure::new(Reason::IdempotencyKeyReused, message);
             return Err(failure.with("field", "options.idempotency_key").into());
         }
-        self.written(rotated, committed, request.return_session, progress)
+        self.build_write_result(rotated, committed, request.return_session, progress)
     }
 
     fn plan_rotate<'a>(
         &self,
-        call: Call<'_>,
-        rotated: Call<'_>,
+        context: RequestContext<'_>,
+        rotated: RequestContext<'_>,
         request: &'a RotateSession,
         progress: &Progress,
-    ) -> Attempt<Plan<'a>> {
+    ) -> Attempt<WritePlan<'a>> {
         let RotateSession { changes: SessionChanges { changes, device }, options, .. } = request;
-        let grace_ms = checked_grace_ms(request.grace_ms, changes.set_auth.is_some())?;
+        let grace_ms = resolve_grace_ms(request.grace_ms, changes.set_auth.is_some())?;
         // The client may be retrying a rotation that another node has applied. Then the old ID is not a replay.
-        Self::require_token(&options.causal_token, call.target, progress)?;
-        progress.lookup.or_wait(|| Wait::Lookup(call.target, options.causal_token.clone()))?;
-        let call = if self.has_id(rotated.target, progress)? { rotated } else { call };
+        Self::require_causal_token(&options.causal_token, context.target, progress)?;
+        progress.lookup.get_or_wait(|| Wait::Lookup(context.target, options.causal_token.clone()))?;
+        let context = if self.is_current_id(rotated.target, progress)? { rotated } else { context };
         let update = Update { changes: changes.clone(), touch: request.touch, ..Update::default() };
         let command = Command::Rotate(Rotate { secret: request.new_id, grace_ms, update });
-        self.plan_change(call, Cow::Owned(command), device, options, progress)
+        self.plan_write(context, Cow::Owned(command), device, options, progress)
     }
 
     /// Returns whether the ID in `target` is already the session's current ID.
-    fn has_id(&self, target: Target, progress: &Progress) -> Attempt<bool> {
-        let Ok(Some(state)) = catch(progress.loaded.state(&self.engine, target.key))? else {
+    fn is_current_id(&self, target: Target, progress: &Progress) -> Attempt<bool> {
+        let Ok(Some(state)) = catch_failure(progress.loaded_records.state(&self.engine, target.key))? else {
             return Ok(false);
         };
-        Ok(SessionView::open(&state, &self.decode_limits)?.ids().current_secret() == target.shown)
+        Ok(SessionView::open(&state, &self.decode_limits)?.rotations().current_secret() == target.shown)
     }
 }
 
 /// Returns the grace period to use. A login allows none, because the pre-login ID must not give access to the
 /// logged-in session.
-fn checked_grace_ms(asked_ms: Option<u64>, is_login: bool) -> Result<u64, Failure> {
-    match asked_ms {
+fn resolve_grace_ms(requested_ms: Option<u64>, is_login: bool) -> Result<u64, Failure> {
+    match requested_ms {
         None if is_login => Ok(0),
         None => Ok(GRACE_MS_DEFAULT),
         Some(0) => Ok(0),
-        Some(_) if is_login => Err(Failure::field("grace_ms", "unset or 0 when changes.set_auth is set")),
+        Some(_) if is_login => {
+            Err(Failure::invalid_field("grace_ms", "unset or 0 when changes.set_auth is set"))
+        }
         Some(grace_ms) if grace_ms <= GRACE_MS_MAX => Ok(grace_ms),
         Some(actual) => {
             let allowed = format!("at most {GRACE_MS_MAX}");
-            Err(Failure::field("grace_ms", &allowed).with("actual", actual))
+            Err(Failure::invalid_field("grace_ms", &allowed).with("actual", actual))
         }
     }
 }

@@ -9,7 +9,7 @@ use sojourn_model::session::{Partition, ReplicaId};
 
 /// Whether a partition is served by this node or by other nodes.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Place {
+pub enum PartitionLocation {
     /// This node serves the partition.
     Here,
     /// Only other nodes serve the partition. Nodes in this region come first, and each region's nodes are in
@@ -20,17 +20,17 @@ pub enum Place {
 /// Finds a partition's replicas in the current layout.
 pub struct Router {
     membership: MembershipWatch,
-    own: ReplicaId,
+    local_replica: ReplicaId,
     region: String,
     /// The partitions that this node serves, cached with the membership from which they were computed.
-    served: RwLock<Option<(Arc<Membership>, Served)>>,
+    served_cache: RwLock<Option<(Arc<Membership>, ServedPartitions)>>,
 }
 
 /// A flag for each partition that says whether this node serves it.
 #[derive(Clone)]
-struct Served(Arc<[bool]>);
+struct ServedPartitions(Arc<[bool]>);
 
-impl Served {
+impl ServedPartitions {
     fn contains(&self, partition: Partition) -> bool {
         self.0.get(usize::from(partition.0)) == Some(&true)
     }
@@ -39,14 +39,14 @@ impl Served {
 impl Router {
     /// Creates a router for the node `local_replica` in `region`, which follows changes to `membership`.
     #[must_use]
-    pub fn new(membership: MembershipWatch, own: ReplicaId, region: String) -> Self {
-        Self { membership, own, region, served: RwLock::default() }
+    pub fn new(membership: MembershipWatch, local_replica: ReplicaId, region: String) -> Self {
+        Self { membership, local_replica, region, served_cache: RwLock::default() }
     }
 
     /// Returns this node's replica ID.
     #[must_use]
-    pub fn own(&self) -> ReplicaId {
-        self.own
+    pub fn local_replica(&self) -> ReplicaId {
+        self.local_replica
     }
 
     /// Returns the name of this node's region.
@@ -58,8 +58,12 @@ impl Router {
     /// Returns whether this node serves `partition`, or else which nodes do. A future replica during
     /// rebalancing does not count, because it may lack acknowledged writes.
     #[must_use]
-    pub fn place(&self, partition: Partition) -> Place {
-        if self.is_here(partition) { Place::Here } else { Place::There(self.other_replicas(partition)) }
+    pub fn locate_partition(&self, partition: Partition) -> PartitionLocation {
+        if self.serves_partition(partition) {
+            PartitionLocation::Here
+        } else {
+            PartitionLocation::There(self.other_replicas(partition))
+        }
     }
 
     /// Returns the other nodes that serve `partition`. Nodes in this region come first, and each region's
@@ -71,47 +75,55 @@ impl Router {
         let local = regions.get(&self.region).map_or(&[][..], Vec::as_slice);
         let remote =
             regions.iter().filter(|(region, _)| **region != self.region).flat_map(|(_, nodes)| nodes);
-        local.iter().chain(remote).copied().filter(|replica| *replica != self.own).collect()
+        local.iter().chain(remote).copied().filter(|replica| *replica != self.local_replica).collect()
     }
 
     /// Returns whether this node serves `partition` in the current layout.
     #[must_use]
-    pub fn is_here(&self, partition: Partition) -> bool {
-        self.served().contains(partition)
+    pub fn serves_partition(&self, partition: Partition) -> bool {
+        self.served_partitions().contains(partition)
     }
 
     /// Returns the partitions that this node serves, recomputing them only if the membership has changed.
-    fn served(&self) -> Served {
+    fn served_partitions(&self) -> ServedPartitions {
         let membership = self.membership.borrow();
-        if let Some((of, served)) = &*self.served.read()
-            && Arc::ptr_eq(of, &membership)
+        if let Some((cached_membership, served)) = &*self.served_cache.read()
+            && Arc::ptr_eq(cached_membership, &membership)
         {
             return served.clone();
         }
-        let all = (0..=u16::MAX).map_while(|partition| membership.layout.read_replicas(Partition(partition)));
-        let own = all.map(|regions| regions.get(&self.region).is_some_and(|local| local.contains(&self.own)));
-        self.served.write().insert((Arc::clone(&membership), Served(own.collect()))).1.clone()
+        let replicas_by_partition =
+            (0..=u16::MAX).map_while(|partition| membership.layout.read_replicas(Partition(partition)));
+        let is_served = replicas_by_partition.map(|regions| {
+            regions.get(&self.region).is_some_and(|local| local.contains(&self.local_replica))
+        });
+        self.served_cache
+            .write()
+            .insert((Arc::clone(&membership), ServedPartitions(is_served.collect())))
+            .1
+            .clone()
     }
 
     /// Returns whether this node serves at least one session partition.
     #[must_use]
-    pub fn holds_any(&self) -> bool {
+    pub fn serves_any_partition(&self) -> bool {
         let membership = self.membership.borrow();
-        let held = |regions: &sojourn_model::placement::RegionReplicas| {
-            regions.get(&self.region).is_some_and(|local| local.contains(&self.own))
+        let is_served = |regions: &sojourn_model::placement::RegionReplicas| {
+            regions.get(&self.region).is_some_and(|local| local.contains(&self.local_replica))
         };
-        membership.layout.session_partitions().any(held)
+        membership.layout.session_partitions().any(is_served)
     }
 
     /// Returns the other active nodes that can create sessions, with those in this region first.
     #[must_use]
-    pub fn others(&self) -> Vec<ReplicaId> {
+    pub fn other_serving_nodes(&self) -> Vec<ReplicaId> {
         let membership = self.membership.borrow();
         let regions = membership.layout.session_partitions().flat_map(BTreeMap::values);
         let serving: BTreeSet<ReplicaId> = regions.flatten().copied().collect();
         let active = membership.nodes.values().filter(|node| node.state == NodeState::Active);
-        let mut others: Vec<_> =
-            active.filter(|node| node.replica != self.own && serving.contains(&node.replica)).collect();
+        let mut others: Vec<_> = active
+            .filter(|node| node.replica != self.local_replica && serving.contains(&node.replica))
+            .collect();
         others.sort_by_key(|node| (node.region != self.region, node.replica));
         others.into_iter().map(|node| node.replica).collect()
     }
@@ -126,5 +138,41 @@ impl Router {
     #[must_use]
     pub fn watch(&self) -> MembershipWatch {
         self.membership.clone()
+    }
+}
+
+#[deprecated(note = "renamed to `PartitionLocation`")]
+#[doc(hidden)]
+pub type Place = PartitionLocation;
+
+impl Router {
+    #[deprecated(note = "renamed to `local_replica`")]
+    #[doc(hidden)]
+    pub fn own(&self) -> ReplicaId {
+        self.local_replica()
+    }
+
+    #[deprecated(note = "renamed to `locate_partition`")]
+    #[doc(hidden)]
+    pub fn place(&self, partition: Partition) -> PartitionLocation {
+        self.locate_partition(partition)
+    }
+
+    #[deprecated(note = "renamed to `serves_partition`")]
+    #[doc(hidden)]
+    pub fn is_here(&self, partition: Partition) -> bool {
+        self.serves_partition(partition)
+    }
+
+    #[deprecated(note = "renamed to `serves_any_partition`")]
+    #[doc(hidden)]
+    pub fn holds_any(&self) -> bool {
+        self.serves_any_partition()
+    }
+
+    #[deprecated(note = "renamed to `other_serving_nodes`")]
+    #[doc(hidden)]
+    pub fn others(&self) -> Vec<ReplicaId> {
+        self.other_serving_nodes()
     }
 }

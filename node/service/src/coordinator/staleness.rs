@@ -8,7 +8,7 @@ use sojourn_base::status::{Failure, Reason};
 use super::{Coordinator, ReadOptions, Target};
 
 /// For each region, the monotonic time up to which this node has that region's writes. `None` means unknown.
-type AsOf = BTreeMap<String, Option<Duration>>;
+type FreshnessByRegion = BTreeMap<String, Option<Duration>>;
 
 /// This node's revocation lag for one region.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -21,26 +21,26 @@ pub struct RegionStaleness {
 
 /// A snapshot of how up to date this node was before a read. The read is at least that fresh.
 pub(super) struct Freshness {
-    session: AsOf,
+    session_partition: FreshnessByRegion,
     /// The freshness of the global partition, which stores global logouts.
-    principals: AsOf,
-    bound_ms: Option<u64>,
+    global_partition: FreshnessByRegion,
+    staleness_ms_max: Option<u64>,
 }
 
 impl ReadOptions {
     /// Returns whether the read limits the revocation lag or asks for it in the response.
-    pub(super) fn asks_staleness(&self) -> bool {
+    pub(super) fn needs_staleness(&self) -> bool {
         self.revocations_staleness_ms_max.is_some() || self.report_revocations_staleness
     }
 }
 
 impl Coordinator {
     /// Captures how up to date this node is. Must be called before the session and its principal are read.
-    pub(super) fn freshness(&self, options: &ReadOptions, target: Target) -> Freshness {
+    pub(super) fn capture_freshness(&self, options: &ReadOptions, target: Target) -> Freshness {
         Freshness {
-            session: self.replicas.fresh_as_of(target.partition),
-            principals: self.replicas.fresh_as_of(self.global()),
-            bound_ms: options.revocations_staleness_ms_max,
+            session_partition: self.replicas.fresh_as_of(target.partition),
+            global_partition: self.replicas.fresh_as_of(self.global_partition()),
+            staleness_ms_max: options.revocations_staleness_ms_max,
         }
     }
 
@@ -48,52 +48,53 @@ impl Coordinator {
     ///
     /// # Errors
     /// The request sets a limit, and some region's lag exceeds it or is unknown.
-    pub(super) fn staleness(
+    pub(super) fn check_staleness(
         &self,
         freshness: &Freshness,
         has_principal: bool,
     ) -> Result<Vec<RegionStaleness>, Failure> {
-        let figures = freshness.figures(has_principal, self.env.clock.monotonic());
-        match freshness.bound_ms {
-            Some(bound_ms) if !is_within(&figures, bound_ms) => Err(too_stale(&figures, bound_ms)),
-            _ => Ok(figures),
+        let lags = freshness.staleness_by_region(has_principal, self.env.clock.monotonic());
+        match freshness.staleness_ms_max {
+            Some(bound_ms) if !is_within_limit(&lags, bound_ms) => Err(too_stale_error(&lags, bound_ms)),
+            _ => Ok(lags),
         }
     }
 }
 
 impl Freshness {
-    fn figures(&self, has_principal: bool, now: Duration) -> Vec<RegionStaleness> {
-        let mut as_of = self.session.clone();
+    fn staleness_by_region(&self, has_principal: bool, now: Duration) -> Vec<RegionStaleness> {
+        let mut as_of = self.session_partition.clone();
         // A global logout can also revoke this session, so the older of the two times counts. `None` sorts
         // first, so an unknown time wins.
         if has_principal {
-            for (region, principals) in &self.principals {
-                let known = as_of.entry(region.clone()).or_insert(*principals);
-                *known = (*known).min(*principals);
+            for (region, principals) in &self.global_partition {
+                let oldest = as_of.entry(region.clone()).or_insert(*principals);
+                *oldest = (*oldest).min(*principals);
             }
         }
-        let figure = |(region, as_of): (String, Option<Duration>)| {
-            let staleness_ms = as_of.map(|as_of| millis_up(now.saturating_sub(as_of)));
+        let to_staleness = |(region, as_of): (String, Option<Duration>)| {
+            let staleness_ms = as_of.map(|as_of| ceil_millis(now.saturating_sub(as_of)));
             RegionStaleness { region, staleness_ms }
         };
-        as_of.into_iter().map(figure).collect()
+        as_of.into_iter().map(to_staleness).collect()
     }
 }
 
 /// Converts a duration to milliseconds, rounding up so that the lag is never understated.
-fn millis_up(age: Duration) -> u64 {
+fn ceil_millis(age: Duration) -> u64 {
     u64::try_from(age.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX)
 }
 
-fn is_within(figures: &[RegionStaleness], bound_ms: u64) -> bool {
-    figures.iter().all(|figure| figure.staleness_ms.is_some_and(|age_ms| age_ms <= bound_ms))
+fn is_within_limit(lags: &[RegionStaleness], bound_ms: u64) -> bool {
+    lags.iter().all(|lag| lag.staleness_ms.is_some_and(|age_ms| age_ms <= bound_ms))
 }
 
-fn too_stale(figures: &[RegionStaleness], bound_ms: u64) -> Failure {
-    let said = |age_ms: Option<u64>| age_ms.map_or_else(|| "unknown".to_owned(), |age_ms| age_ms.to_string());
-    let oldest: Option<Vec<u64>> = figures.iter().map(|figure| figure.staleness_ms).collect();
-    let oldest = said(oldest.and_then(|all| all.into_iter().max()));
-    let regions = figures.iter().map(|figure| format!("{}={}", figure.region, said(figure.staleness_ms)));
+fn too_stale_error(lags: &[RegionStaleness], bound_ms: u64) -> Failure {
+    let format_age =
+        |age_ms: Option<u64>| age_ms.map_or_else(|| "unknown".to_owned(), |age_ms| age_ms.to_string());
+    let oldest: Option<Vec<u64>> = lags.iter().map(|lag| lag.staleness_ms).collect();
+    let oldest = format_age(oldest.and_then(|ages| ages.into_iter().max()));
+    let regions = lags.iter().map(|lag| format!("{}={}", lag.region, format_age(lag.staleness_ms)));
     let message = format!(
         "this node may be missing revocations from other regions: its revocation lag in milliseconds is \
          {oldest}, and the limit is {bound_ms}"
@@ -110,46 +111,46 @@ mod tests {
 
     const NOW: Duration = Duration::from_secs(10);
 
-    fn known(regions: &[(&str, Option<u64>)]) -> AsOf {
+    fn freshness_by_region(regions: &[(&str, Option<u64>)]) -> FreshnessByRegion {
         let as_of = |(name, ms): &(&str, Option<u64>)| ((*name).to_owned(), ms.map(Duration::from_millis));
         regions.iter().map(as_of).collect()
     }
 
-    fn freshness() -> Freshness {
+    fn sample_freshness() -> Freshness {
         Freshness {
-            session: known(&[("eu", Some(9_999)), ("us", Some(9_500))]),
-            principals: known(&[("eu", Some(9_999)), ("us", Some(9_000)), ("ap", None)]),
-            bound_ms: None,
+            session_partition: freshness_by_region(&[("eu", Some(9_999)), ("us", Some(9_500))]),
+            global_partition: freshness_by_region(&[("eu", Some(9_999)), ("us", Some(9_000)), ("ap", None)]),
+            staleness_ms_max: None,
         }
     }
 
-    fn ages(figures: &[RegionStaleness]) -> Vec<(&str, Option<u64>)> {
-        figures.iter().map(|figure| (figure.region.as_str(), figure.staleness_ms)).collect()
+    fn lags_by_region(lags: &[RegionStaleness]) -> Vec<(&str, Option<u64>)> {
+        lags.iter().map(|lag| (lag.region.as_str(), lag.staleness_ms)).collect()
     }
 
     #[test]
-    fn a_session_with_a_principal_is_as_stale_as_what_is_known_of_logouts_everywhere() {
-        let without = freshness().figures(false, NOW);
-        assert_eq!(ages(&without), [("eu", Some(1)), ("us", Some(500))]);
-        let with = freshness().figures(true, NOW);
-        assert_eq!(ages(&with), [("ap", None), ("eu", Some(1)), ("us", Some(1_000))]);
+    fn staleness_includes_global_partition_if_logged_in() {
+        let without = sample_freshness().staleness_by_region(false, NOW);
+        assert_eq!(lags_by_region(&without), [("eu", Some(1)), ("us", Some(500))]);
+        let with = sample_freshness().staleness_by_region(true, NOW);
+        assert_eq!(lags_by_region(&with), [("ap", None), ("eu", Some(1)), ("us", Some(1_000))]);
     }
 
     #[test]
-    fn a_bound_refuses_what_is_older_or_unknown_and_says_how_old() {
-        let figures = freshness().figures(false, NOW);
-        assert!(is_within(&figures, 500) && !is_within(&figures, 499));
-        let error = too_stale(&figures, 499).into_error();
+    fn limit_rejects_excessive_or_unknown_lag_and_reports_it() {
+        let lags = sample_freshness().staleness_by_region(false, NOW);
+        assert!(is_within_limit(&lags, 500) && !is_within_limit(&lags, 499));
+        let error = too_stale_error(&lags, 499).into_error();
         let facts = ["staleness_ms", "staleness_ms_max", "regions"].map(|fact| error.metadata[fact].as_str());
         assert_eq!((error.reason.as_str(), facts), ("REVOCATIONS_TOO_STALE", ["500", "499", "eu=1,us=500"]));
-        let unknown = freshness().figures(true, NOW);
-        assert!(!is_within(&unknown, u64::MAX));
-        assert_eq!(too_stale(&unknown, 9).into_error().metadata["staleness_ms"], "unknown");
+        let unknown = sample_freshness().staleness_by_region(true, NOW);
+        assert!(!is_within_limit(&unknown, u64::MAX));
+        assert_eq!(too_stale_error(&unknown, 9).into_error().metadata["staleness_ms"], "unknown");
     }
 
     #[test]
-    fn figures_are_rounded_up() {
-        assert_eq!(millis_up(Duration::from_micros(1)), 1);
-        assert_eq!(millis_up(Duration::from_millis(3)), 3);
+    fn rounds_lag_up_to_milliseconds() {
+        assert_eq!(ceil_millis(Duration::from_micros(1)), 1);
+        assert_eq!(ceil_millis(Duration::from_millis(3)), 3);
     }
 }

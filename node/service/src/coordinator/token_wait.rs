@@ -7,9 +7,9 @@ use super::{Attempt, CausalToken, Coordinator, Deadline, Progress, Target, Wait}
 
 impl Coordinator {
     /// Returns `Wait::CausalToken` until the request has waited for its token. An empty token needs no wait.
-    pub(super) fn require_token(token: &Bytes, target: Target, progress: &Progress) -> Attempt<()> {
+    pub(super) fn require_causal_token(token: &Bytes, target: Target, progress: &Progress) -> Attempt<()> {
         if !token.is_empty() {
-            progress.causal_token.or_wait(|| Wait::CausalToken(target, token.clone()))?;
+            progress.causal_token_wait.get_or_wait(|| Wait::CausalToken(target, token.clone()))?;
         }
         Ok(())
     }
@@ -24,25 +24,26 @@ impl Coordinator {
         let CausalToken { partition, vector } = CausalToken::decode(token)?;
         let key = if partition == target.partition {
             target.key
-        } else if partition == self.global() {
+        } else if partition == self.global_partition() {
             // The token comes from a write such as a global logout. The key only selects the global
             // partition, so any key in it will do.
-            self.records.policy_key("")
+            self.directory.policy_key("")
         } else {
             // A token for another partition covers no write to this session.
             return Ok(());
         };
-        let wait = deadline.left_to_wait(&*self.env.clock);
+        let wait = deadline.wait_budget(&*self.env.clock);
         if sojourn_model::injected_bug!(TokenIsIgnored) {
             return Ok(());
         }
-        let was_here = self.router.is_here(target.partition);
-        let held = self.closing.run_until_cancelled(self.engine.wait_for(&key, &vector, wait)).await;
-        held.and_then(Result::ok).ok_or_else(|| {
+        let was_served = self.router.serves_partition(target.partition);
+        let arrived =
+            self.shutdown.run_until_cancelled(self.engine.wait_for_writes(&key, &vector, wait)).await;
+        arrived.and_then(Result::ok).ok_or_else(|| {
             let message = "this replica did not receive the writes in causal_token before the deadline";
             Failure::new(Reason::NotYet, message)
         })?;
-        if was_here && !self.router.is_here(target.partition) {
+        if was_served && !self.router.serves_partition(target.partition) {
             // This node may have handed the partition over, and may be about to delete its data or leave the
             // cluster.
             let message = "the session's partition moved to other nodes during the request";

@@ -1,19 +1,19 @@
 //! Decides whether a session is valid, based on its record, the presented ID, its policy and its principal.
 
 use bytes::Bytes;
-use sojourn_base::status::{Failure, REVOKE_REASON, Reason, WITH_NAMESPACE};
-use sojourn_model::directory::{Ended, Policy};
+use sojourn_base::status::{Failure, REVOKE_REASON_KEY, REVOKE_REASON_NAMESPACE, Reason};
+use sojourn_model::directory::{Policy, SessionEndCause};
 use sojourn_model::session::{
     AuthView, DecodeError, IdVerdict, Key, Liveness, Register, Revocation, Rotation, SecretHash, SessionView,
 };
 
-use super::principals::{Eviction, Scope};
-use super::progress::Loaded;
-use super::{Attempt, Coordinator, LiveRecord, Progress, Stop, Target, Wait};
+use super::principals::{Eviction, PrincipalScope};
+use super::progress::LoadedRecords;
+use super::{Attempt, AttemptError, Coordinator, LiveRecord, Progress, Target, Wait};
 
 /// The kind of access for which a session's validity is checked.
 #[derive(Clone, Copy)]
-pub(super) enum Purpose {
+pub(super) enum AccessKind {
     /// A read that presents this ID.
     Read(SecretHash),
     /// A write that presents this ID.
@@ -23,19 +23,19 @@ pub(super) enum Purpose {
 }
 
 /// The result of a validity check: a valid session, or the reason for denying it.
-pub(super) type Verdict<'r> = Result<Valid<'r>, Denial>;
+pub(super) type Validity<'r> = Result<ValidSession<'r>, Denial>;
 
 /// The details that a validity check collects about a valid session.
-pub(super) struct Valid<'r> {
+pub(super) struct ValidSession<'r> {
     /// The session's login, which the check has moved out of the view.
     pub(super) auth: Option<AuthView<'r>>,
     /// Whether the presented ID has been replaced but is still within its grace period.
     id_replaced: bool,
     /// When the policy's timeouts expire the session, in milliseconds since the Unix epoch.
-    pub(super) policy_ends_ms: Option<u64>,
+    pub(super) policy_expires_at_ms: Option<u64>,
 }
 
-impl<'r> Valid<'r> {
+impl<'r> ValidSession<'r> {
     /// Returns the logged-in principal, if any.
     pub(super) fn principal(&self) -> Option<&'r str> {
         self.auth.as_ref().map(|auth| auth.principal).filter(|principal| !principal.is_empty())
@@ -44,7 +44,7 @@ impl<'r> Valid<'r> {
     /// Builds the record that a read returns. `view` must be the view that was checked at `now_ms`.
     pub(super) fn into_record(self, view: SessionView<'r>, now_ms: u64) -> LiveRecord<'r> {
         LiveRecord {
-            expires_at_ms: view.expires_at_ms().min(self.policy_ends_ms.unwrap_or(u64::MAX)),
+            expires_at_ms: view.expires_at_ms().min(self.policy_expires_at_ms.unwrap_or(u64::MAX)),
             view,
             auth: self.auth,
             id_replaced: self.id_replaced,
@@ -72,9 +72,9 @@ pub enum Denial {
         rotated_at_ms: u64,
     },
     /// A namespace logout has revoked the session.
-    NamespaceEnded,
+    NamespaceRevoked,
     /// The session was revoked through its principal's record, for example by a global logout.
-    PrincipalEnded(Ended),
+    RevokedByPrincipal(SessionEndCause),
     /// The session is over its principal's session limit. The eviction must be written before the client is
     /// informed, or the session would become valid again when a newer session ends.
     Evicted(Box<Eviction>),
@@ -87,12 +87,12 @@ impl Coordinator {
         &self,
         view: &mut SessionView<'r>,
         key: Key,
-        purpose: Purpose,
+        access: AccessKind,
         policy: &Policy,
         now_ms: u64,
-        loaded: &Loaded,
-    ) -> Attempt<Verdict<'r>> {
-        let valid = match check_record(view, purpose, policy, now_ms)? {
+        loaded: &LoadedRecords,
+    ) -> Attempt<Validity<'r>> {
+        let valid = match check_record(view, access, policy, now_ms)? {
             Ok(valid) => valid,
             denied => return Ok(denied),
         };
@@ -100,20 +100,20 @@ impl Coordinator {
             return Ok(Ok(valid));
         };
         let sessions_max = policy.sessions_max();
-        let place = self.records.place(view.namespace(), auth.principal);
+        let locator = self.directory.principal_locator(view.namespace(), auth.principal);
         // Only a session limit needs the whole session list. Without one, most principals need no disk read
         // at all.
-        let scope = if sessions_max > 0 { Scope::Whole } else { Scope::Logouts };
-        let Some(principal) = self.records.principal(place, scope, now_ms, loaded)? else {
+        let scope = if sessions_max > 0 { PrincipalScope::Full } else { PrincipalScope::Logouts };
+        let Some(principal) = self.directory.principal(locator, scope, now_ms, loaded)? else {
             return Ok(Ok(valid));
         };
-        Ok(match principal.ended_since(&key, &auth.epoch_seen, sessions_max, now_ms) {
+        Ok(match principal.end_cause_for_epoch(&key, &auth.epoch_seen, sessions_max, now_ms) {
             None => Ok(valid),
-            Some(Ended::BySessionsMax) => {
-                let eviction = Eviction::new(place, principal.settle(sessions_max, now_ms));
+            Some(SessionEndCause::BySessionsMax) => {
+                let eviction = Eviction::new(locator, principal.evict_excess_sessions(sessions_max, now_ms));
                 Err(Denial::Evicted(Box::new(eviction)))
             }
-            Some(ended) => Err(Denial::PrincipalEnded(ended)),
+            Some(ended) => Err(Denial::RevokedByPrincipal(ended)),
         })
     }
 
@@ -121,7 +121,7 @@ impl Coordinator {
     ///
     /// # Errors
     /// The session's policy or principal must be loaded or cannot be read, or an eviction must be written.
-    pub fn inspect(
+    pub fn try_find_denial(
         &self,
         key: Key,
         state: &Bytes,
@@ -130,32 +130,32 @@ impl Coordinator {
     ) -> Attempt<Option<Denial>> {
         // The only denial that the driver can record here is an eviction.
         if progress.denial.is_some() {
-            return Ok(Some(Denial::PrincipalEnded(Ended::BySessionsMax)));
+            return Ok(Some(Denial::RevokedByPrincipal(SessionEndCause::BySessionsMax)));
         }
         let mut view = SessionView::open(state, &self.decode_limits)?;
         // Principals and policies are not sessions, so neither a policy nor a namespace logout applies to
         // them.
-        if self.engine.partition(&key) == self.global() {
+        if self.engine.partition(&key) == self.global_partition() {
             return Ok((view.liveness(now_ms) != Liveness::Live).then_some(Denial::Expired));
         }
-        let in_force = self.records.policy(view.namespace(), &progress.loaded)?;
+        let effective = self.directory.policy(view.namespace(), &progress.loaded_records)?;
         match self.check_validity(
             &mut view,
             key,
-            Purpose::Inspect,
-            &in_force.policy,
+            AccessKind::Inspect,
+            &effective.policy,
             now_ms,
-            &progress.loaded,
+            &progress.loaded_records,
         )? {
-            Err(Denial::Evicted(eviction)) => Err(Stop::Wait(Wait::Eviction(eviction))),
+            Err(Denial::Evicted(eviction)) => Err(AttemptError::Wait(Wait::Eviction(eviction))),
             verdict => Ok(verdict.err()),
         }
     }
 
     /// Returns why the session in `state` is invalid, or `None` if it is valid. Performs the waits that
     /// [`Self::try_find_denial`] returns.
-    pub async fn denial(&self, key: Key, state: &Bytes, now_ms: u64) -> Result<Option<Denial>, Failure> {
-        self.load(|progress| self.inspect(key, state, now_ms, progress)).await
+    pub async fn find_denial(&self, key: Key, state: &Bytes, now_ms: u64) -> Result<Option<Denial>, Failure> {
+        self.drive_with_default_deadline(|progress| self.try_find_denial(key, state, now_ms, progress)).await
     }
 
     /// Returns whether the session in `state` is valid.
@@ -163,7 +163,7 @@ impl Coordinator {
     /// # Errors
     /// The session's policy or principal cannot be read.
     pub async fn is_live(&self, target: Target, state: &Bytes, now_ms: u64) -> Result<bool, Failure> {
-        Ok(self.denial(target.key, state, now_ms).await?.is_none())
+        Ok(self.find_denial(target.key, state, now_ms).await?.is_none())
     }
 }
 
@@ -172,43 +172,43 @@ impl Coordinator {
 #[inline(always)]
 pub(super) fn check_record<'r>(
     view: &mut SessionView<'r>,
-    purpose: Purpose,
+    access: AccessKind,
     policy: &Policy,
     now_ms: u64,
-) -> Result<Verdict<'r>, DecodeError> {
+) -> Result<Validity<'r>, DecodeError> {
     match view.liveness(now_ms) {
         Liveness::Live => {}
         Liveness::Expired
-            if sojourn_model::injected_bug!(ExpiredIsUpdated) && matches!(purpose, Purpose::Write(_)) => {}
+            if sojourn_model::injected_bug!(ExpiredIsUpdated) && matches!(access, AccessKind::Write(_)) => {}
         Liveness::Expired => return Ok(Err(Denial::Expired)),
         Liveness::Revoked => return Ok(Err(Denial::revoked(view))),
         Liveness::Partial => return Ok(Err(Denial::Partial)),
     }
-    let id_replaced = match check_id(view.ids(), purpose, now_ms) {
+    let id_replaced = match check_id(view.rotations(), access, now_ms) {
         Ok(id_replaced) => id_replaced,
         Err(denial) => return Ok(Err(denial)),
     };
 
     let created_ms = view.created().wall_ms();
     if created_ms < policy.ended_before_ms && !sojourn_model::injected_bug!(NamespaceEndIsNotJudged) {
-        return Ok(Err(Denial::NamespaceEnded));
+        return Ok(Err(Denial::NamespaceRevoked));
     }
-    let policy_ends_ms = policy.tightened_ms(created_ms, view.last_seen_ms());
-    if policy_ends_ms.is_some_and(|ends_ms| now_ms >= ends_ms) {
+    let policy_expires_at_ms = policy.tightened_deadline_ms(created_ms, view.last_seen_ms());
+    if policy_expires_at_ms.is_some_and(|expiry_ms| now_ms >= expiry_ms) {
         return Ok(Err(Denial::Expired));
     }
-    Ok(Ok(Valid { auth: view.take_login()?, id_replaced, policy_ends_ms }))
+    Ok(Ok(ValidSession { auth: view.take_login()?, id_replaced, policy_expires_at_ms }))
 }
 
 /// Checks the presented session ID. Returns `true` if the ID has been replaced but is still within its grace
 /// period.
-pub(super) fn check_id(ids: &Register<Rotation>, purpose: Purpose, now_ms: u64) -> Result<bool, Denial> {
-    let (Purpose::Read(shown) | Purpose::Write(shown)) = purpose else { return Ok(false) };
-    match ids.judge(&shown, now_ms) {
+pub(super) fn check_id(ids: &Register<Rotation>, access: AccessKind, now_ms: u64) -> Result<bool, Denial> {
+    let (AccessKind::Read(presented) | AccessKind::Write(presented)) = access else { return Ok(false) };
+    match ids.check_id(&presented, now_ms) {
         IdVerdict::Current => Ok(false),
         IdVerdict::Alias => Ok(true),
         IdVerdict::Replaced
-            if sojourn_model::injected_bug!(ReplacedIdIsRead) && matches!(purpose, Purpose::Read(_)) =>
+            if sojourn_model::injected_bug!(ReplacedIdIsRead) && matches!(access, AccessKind::Read(_)) =>
         {
             Ok(true)
         }
@@ -227,7 +227,7 @@ impl Denial {
     }
 
     /// Returns the client error for this denial. `now_ms` is reported as the time of the response.
-    pub fn failure(&self, now_ms: u64) -> Failure {
+    pub fn to_failure(&self, now_ms: u64) -> Failure {
         let revoked = |message| Failure::new(Reason::SessionRevoked, message);
         match self {
             Self::Partial => Failure::incomplete(),
@@ -236,24 +236,23 @@ impl Denial {
             Self::Revoked(Some(revocation)) => revoked("the session was revoked")
                 .with("revoked_at_ms", revocation.stamp.wall_ms())
                 .with("answered_at_ms", now_ms)
-                .with(REVOKE_REASON, &revocation.reason),
+                .with(REVOKE_REASON_KEY, &revocation.reason),
             Self::ReplacedId { rotated_at_ms } => {
                 Failure::rotated(*rotated_at_ms).with("answered_at_ms", now_ms)
             }
-            Self::NamespaceEnded => {
-                revoked("all sessions in the namespace were revoked").with(REVOKE_REASON, WITH_NAMESPACE)
-            }
-            Self::PrincipalEnded(ended) => ended_by_principal(ended),
-            Self::Evicted(_) => ended_by_principal(&Ended::BySessionsMax),
+            Self::NamespaceRevoked => revoked("all sessions in the namespace were revoked")
+                .with(REVOKE_REASON_KEY, REVOKE_REASON_NAMESPACE),
+            Self::RevokedByPrincipal(ended) => revoked_by_principal_error(ended),
+            Self::Evicted(_) => revoked_by_principal_error(&SessionEndCause::BySessionsMax),
         }
     }
 }
 
-pub(super) fn ended_by_principal(ended: &Ended) -> Failure {
+pub(super) fn revoked_by_principal_error(cause: &SessionEndCause) -> Failure {
     let failure = Failure::new(Reason::SessionRevoked, "the session was revoked through its principal");
-    match ended {
-        Ended::Everywhere => failure.with(REVOKE_REASON, "everywhere"),
-        Ended::ByName { reason } => failure.with(REVOKE_REASON, reason),
-        Ended::BySessionsMax => failure.with(REVOKE_REASON, "sessions_max"),
+    match cause {
+        SessionEndCause::Everywhere => failure.with(REVOKE_REASON_KEY, "everywhere"),
+        SessionEndCause::ByName { reason } => failure.with(REVOKE_REASON_KEY, reason),
+        SessionEndCause::BySessionsMax => failure.with(REVOKE_REASON_KEY, "sessions_max"),
     }
 }

@@ -10,17 +10,18 @@ use sojourn_model::directory::{Policy, period};
 use sojourn_model::session::SessionView;
 use sojourn_storage::engine::Committed;
 
-use super::attempt::catch;
-use super::denial::Denier;
-use super::principals::{Listing, Login};
-use super::validity::Purpose;
+use super::attempt::catch_failure;
+use super::denial::DenialHandler;
+use super::principals::{Listing, PendingLogin};
+use super::validity::AccessKind;
 use super::{
-    Attempt, Call, CausalToken, Coordinator, Denial, LiveSession, Progress, Stop, Target, Terms, Wait,
+    Attempt, AttemptError, CausalToken, Coordinator, Denial, LiveSession, Progress, RequestContext,
+    ResolvedWriteOptions, Target, Wait,
 };
 
 /// The result of a write to a session.
 #[derive(Clone, Debug, Default)]
-pub struct Written {
+pub struct WriteResult {
     /// The session after the write, if the request asked for it.
     pub session: Option<LiveSession>,
     /// A token for the write, which a later request can pass to any node.
@@ -34,34 +35,34 @@ pub struct Written {
 
 /// A write that has passed its checks. Later attempts reuse the plan, because the write itself changes the
 /// state that was checked.
-pub(super) struct Plan<'a> {
+pub(super) struct WritePlan<'a> {
     pub(super) target: Target,
     pub(super) command: Cow<'a, Command>,
-    pub(super) terms: Terms,
+    pub(super) resolved_options: ResolvedWriteOptions,
     /// The device name, if the command includes a login. Empty if unknown.
     pub(super) device: &'a str,
-    pub(super) before: Before,
+    pub(super) prior_state: PriorState,
 }
 
 /// The session's state before a write, as needed to update principals' session lists on a login or
 /// revocation.
 #[derive(Default)]
-pub(super) struct Before {
+pub(super) struct PriorState {
     /// The principal that was logged in. Always `None` on the fast path, which avoids the copy because only
     /// admitted requests change a login.
     pub(super) principal: Option<String>,
     /// The session's absolute deadline, in milliseconds since the Unix epoch.
-    pub(super) deadline_ms: u64,
+    pub(super) absolute_deadline_ms: u64,
 }
 
 /// Returns the plan from an earlier attempt, or creates and stores one.
-pub(super) fn planned<'p, 'a>(
-    kept: &'p mut Option<Plan<'a>>,
-    plan: impl FnOnce() -> Attempt<Plan<'a>>,
-) -> Attempt<&'p mut Plan<'a>> {
-    match kept {
+pub(super) fn get_or_create_plan<'p, 'a>(
+    saved_plan: &'p mut Option<WritePlan<'a>>,
+    plan: impl FnOnce() -> Attempt<WritePlan<'a>>,
+) -> Attempt<&'p mut WritePlan<'a>> {
+    match saved_plan {
         Some(plan) => Ok(plan),
-        None => Ok(kept.insert(plan()?)),
+        None => Ok(saved_plan.insert(plan()?)),
     }
 }
 
@@ -73,87 +74,105 @@ impl Coordinator {
         causal_token: &Bytes,
         policy: &Policy,
         progress: &Progress,
-    ) -> Attempt<Before> {
+    ) -> Attempt<PriorState> {
         // The presented ID may come from a rotation that has not arrived yet.
-        Self::require_token(causal_token, target, progress)?;
-        let denier = Denier { target, causal_token, progress };
-        denier.repeat()?;
+        Self::require_causal_token(causal_token, target, progress)?;
+        let denials = DenialHandler { target, causal_token, progress };
+        denials.check_earlier_denial()?;
         let now_ms = self.now_ms(progress)?;
-        let state =
-            progress.loaded.state(&self.engine, target.key).map_err(|stop| denier.unreadable(stop))?;
-        let state = state.ok_or_else(|| denier.not_found())?;
+        let state = progress
+            .loaded_records
+            .state(&self.engine, target.key)
+            .map_err(|error| denials.handle_read_error(error))?;
+        let state = state.ok_or_else(|| denials.not_found())?;
         let mut view = SessionView::open(&state, &self.decode_limits)?;
-        let purpose = Purpose::Write(target.shown);
-        let valid =
-            match self.check_validity(&mut view, target.key, purpose, policy, now_ms, &progress.loaded)? {
-                Ok(valid) => valid,
-                // Leave these cases to the engine, which rejects the write unless it is a retry of one that
-                // was already applied.
-                Err(Denial::Revoked(_)) => return Ok(Before::default()),
-                Err(Denial::Partial) if progress.rest_of_record.is_finished() => return Ok(Before::default()),
-                Err(denial) => return Err(denier.deny(denial, now_ms)),
-            };
+        let access = AccessKind::Write(target.shown);
+        let valid = match self.check_validity(
+            &mut view,
+            target.key,
+            access,
+            policy,
+            now_ms,
+            &progress.loaded_records,
+        )? {
+            Ok(valid) => valid,
+            // Leave these cases to the engine, which rejects the write unless it is a retry of one that
+            // was already applied.
+            Err(Denial::Revoked(_)) => return Ok(PriorState::default()),
+            Err(Denial::Partial) if progress.record_completion.is_finished() => {
+                return Ok(PriorState::default());
+            }
+            Err(denial) => return Err(denials.deny(denial, now_ms)),
+        };
         // Principal records expire, so a session without an absolute timeout must be listed again in each new
         // period.
-        if let Some(principal) = valid.principal().filter(|_| period::is_to_list_again(&view, now_ms)) {
+        if let Some(principal) = valid.principal().filter(|_| period::needs_relisting(&view, now_ms)) {
             let listing = || Listing::new(view.namespace(), principal, target.key);
-            progress.relisting.or_wait(|| Wait::Relisting(listing()))?;
+            progress.listing_renewal.get_or_wait(|| Wait::ListingRenewal(listing()))?;
         }
         let auth = valid.auth.as_ref().filter(|_| progress.is_admitted);
         let principal = auth.map(|auth| auth.principal.to_owned());
-        Ok(Before { principal, deadline_ms: view.absolute_deadline_ms() })
+        Ok(PriorState { principal, absolute_deadline_ms: view.absolute_deadline_ms() })
     }
 
     /// Commits a plan, and updates the session lists of the principals that it logs in or out.
-    pub(super) fn apply<'p>(
+    pub(super) fn commit_plan<'p>(
         &self,
         namespace: &str,
-        plan: &mut Plan<'_>,
+        plan: &mut WritePlan<'_>,
         progress: &'p mut Progress,
     ) -> Attempt<(&'p Committed, &'p Progress)> {
         let target = plan.target;
-        if login_of(&plan.command).is_some() {
+        if login_principal(&plan.command).is_some() {
             // Write the list entry first, so that a crash cannot leave a valid session missing from the list.
-            let epoch_seen = progress.login.or_wait(|| Wait::Login(Login::new(namespace, plan)))?;
+            let epoch_seen =
+                progress.login.get_or_wait(|| Wait::Login(PendingLogin::new(namespace, plan)))?;
             if let Some(auth) =
                 changes_mut(plan.command.to_mut()).and_then(|changes| changes.set_auth.as_mut())
             {
                 auth.epoch_seen.clone_from(epoch_seen);
             }
         }
-        let committed = self.commit(target, &plan.command, &plan.terms, progress);
+        let committed = self.commit(target, &plan.command, &plan.resolved_options, progress);
         let progress = &*progress;
         // Hold back a failure until the list entry of a rejected login has been removed.
-        let written = catch(committed.and_then(|()| Self::acknowledged(target, &plan.terms, progress)))?;
+        let result = catch_failure(
+            committed.and_then(|()| Self::require_acknowledgment(target, &plan.resolved_options, progress)),
+        )?;
 
-        let previous = plan.before.principal.as_deref();
-        let next = login_of(&plan.command).filter(|next| previous != Some(next));
-        let unlisted = match &written {
-            Ok(_) if next.is_some() || matches!(*plan.command, Command::Revoke { .. }) => previous,
+        let previous_principal = plan.prior_state.principal.as_deref();
+        let new_principal =
+            login_principal(&plan.command).filter(|new_principal| previous_principal != Some(new_principal));
+        let principal_to_remove = match &result {
+            Ok(_) if new_principal.is_some() || matches!(*plan.command, Command::Revoke { .. }) => {
+                previous_principal
+            }
             // Remove the entry of a rejected login. Keep it if the write may have been applied.
-            Err(failure) if failure.changed_nothing() => next,
+            Err(failure) if failure.changed_nothing() => new_principal,
             _ => None,
         };
-        if let Some(principal) = unlisted.filter(|principal| !principal.is_empty()) {
-            progress.unlisting.or_wait(|| Wait::Unlisting(Listing::new(namespace, principal, target.key)))?;
+        if let Some(principal) = principal_to_remove.filter(|principal| !principal.is_empty()) {
+            progress
+                .listing_removal
+                .get_or_wait(|| Wait::ListingRemoval(Listing::new(namespace, principal, target.key)))?;
         }
-        Ok((written?, progress))
+        Ok((result?, progress))
     }
 
     /// Builds the response to a committed write. `context.target` must contain the ID that is valid after the
     /// write.
-    pub(super) fn written(
+    pub(super) fn build_write_result(
         &self,
-        call: Call<'_>,
+        context: RequestContext<'_>,
         committed: &Committed,
         return_session: bool,
         progress: &Progress,
-    ) -> Attempt<Written> {
-        let causal_token = CausalToken::encode(call.target.partition, &committed.vector);
-        let mut written = Written { causal_token, ..Written::default() };
+    ) -> Attempt<WriteResult> {
+        let causal_token = CausalToken::encode(context.target.partition, &committed.vector);
+        let mut written = WriteResult { causal_token, ..WriteResult::default() };
         if return_session {
-            let session = catch(self.session_after(call, &committed.state, progress))?;
-            written.session = Some(session.map_err(applied_but_unreadable)?);
+            let session = catch_failure(self.read_session_after_write(context, &committed.state, progress))?;
+            written.session = Some(session.map_err(read_back_error)?);
         }
         if let Ok(view) = SessionView::open(&committed.state, &self.decode_limits) {
             written.expires_at_ms = view.expires_at_ms();
@@ -162,28 +181,33 @@ impl Coordinator {
         Ok(written)
     }
 
-    fn session_after(&self, call: Call<'_>, state: &Bytes, progress: &Progress) -> Attempt<LiveSession> {
-        let target = call.target;
-        let denier = Denier { target, causal_token: &Bytes::new(), progress };
-        denier.repeat()?;
-        let policy = &self.records.policy(call.namespace, &progress.loaded)?.policy;
+    fn read_session_after_write(
+        &self,
+        context: RequestContext<'_>,
+        state: &Bytes,
+        progress: &Progress,
+    ) -> Attempt<LiveSession> {
+        let target = context.target;
+        let denials = DenialHandler { target, causal_token: &Bytes::new(), progress };
+        denials.check_earlier_denial()?;
+        let policy = &self.directory.policy(context.namespace, &progress.loaded_records)?.policy;
         let now_ms = self.now_ms(progress)?;
         let mut view = SessionView::open(state, &self.decode_limits)?;
-        let purpose = Purpose::Read(target.shown);
-        match self.check_validity(&mut view, target.key, purpose, policy, now_ms, &progress.loaded)? {
-            Ok(valid) => Ok(valid.into_record(view, now_ms).session()?),
+        let access = AccessKind::Read(target.shown);
+        match self.check_validity(&mut view, target.key, access, policy, now_ms, &progress.loaded_records)? {
+            Ok(valid) => Ok(valid.into_record(view, now_ms).into_session()?),
             Err(denial @ (Denial::ReplacedId { .. } | Denial::Evicted(_))) => {
-                Err(denier.deny(denial, now_ms))
+                Err(denials.deny(denial, now_ms))
             }
             // Skip the lookup: `state` is the result of this write, and no other replica can change it.
-            Err(denial) => Err(Stop::Failed(denial.failure(now_ms))),
+            Err(denial) => Err(AttemptError::Failed(denial.to_failure(now_ms))),
         }
     }
 }
 
 /// Returns the principal that a command logs in. The name is empty for a logout, and `None` if the command
 /// does not change the login.
-pub(super) fn login_of(command: &Command) -> Option<&str> {
+pub(super) fn login_principal(command: &Command) -> Option<&str> {
     let changes = match command {
         Command::Create(create) => &create.changes,
         Command::Update(update) => &update.changes,
@@ -204,7 +228,7 @@ fn changes_mut(command: &mut Command) -> Option<&mut Changes> {
 
 /// Replaces a retryable error from reading a session back after a write, so that the client does not write
 /// twice.
-fn applied_but_unreadable(failure: Failure) -> Failure {
+fn read_back_error(failure: Failure) -> Failure {
     if failure.reason().retry_after_ms() == 0 {
         return failure;
     }
@@ -212,3 +236,7 @@ fn applied_but_unreadable(failure: Failure) -> Failure {
     let message = "the write may have been applied, but the session cannot be read back right now";
     Failure::new(Reason::TimedOut, message)
 }
+
+#[deprecated(note = "renamed to `WriteResult`")]
+#[doc(hidden)]
+pub type Written = WriteResult;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use sojourn_base::status::Failure;
 use sojourn_base::telemetry::Method;
 
-use super::guard::method_grant;
+use super::permit::method_path_and_role;
 use super::{Permit, Request, Response, Service};
 use crate::audit::Entry;
 use crate::coordinator::Deadline;
@@ -14,7 +14,7 @@ use crate::coordinator::Deadline;
 pub(super) fn is_audited(request: &Request) -> bool {
     match request.method() {
         Method::Create | Method::Rotate | Method::Revoke => true,
-        Method::Update => request.login().is_some(),
+        Method::Update => request.login_change().is_some(),
         Method::Get | Method::BatchGet | Method::Touch | Method::Receipt => false,
     }
 }
@@ -28,31 +28,32 @@ impl Service {
         timeout: Option<Duration>,
         work: impl FnOnce(Deadline) -> Work,
     ) -> Result<T, Failure> {
-        let _in_flight = permit.caller().enter()?;
-        Self::audited(permit, self.coordinator.admitted(timeout, work)).await
+        let _in_flight = permit.caller().acquire_in_flight_slot()?;
+        Self::run_audited(permit, self.coordinator.run_admitted(timeout, work)).await
     }
 
     /// Opens a change feed or an export, with auditing. Streams have their own limits, so they get no
     /// in-flight slot and no deadline.
-    pub async fn execute_transfer<T>(
+    pub async fn open_stream<T>(
         &self,
         permit: &Permit<'_>,
         open: impl Future<Output = Result<T, Failure>>,
     ) -> Result<T, Failure> {
         let opened = async {
-            self.coordinator.refuse_if_unready()?;
+            self.coordinator.check_ready()?;
             open.await
         };
-        Self::audited(permit, opened).await
+        Self::run_audited(permit, opened).await
     }
 
-    pub async fn audited<T>(
+    /// Runs a request and records its outcome in the audit log.
+    pub async fn run_audited<T>(
         permit: &Permit<'_>,
         work: impl Future<Output = Result<T, Failure>>,
     ) -> Result<T, Failure> {
-        let entry = permit.caller().begin(permit.method(), permit.namespace())?;
+        let entry = permit.caller().begin_audit(permit.method(), permit.namespace())?;
         let result = work.await;
-        permit.caller().ended(entry, reason_of(&result));
+        permit.caller().finish_audit(entry, failure_reason(&result));
         result
     }
 
@@ -62,11 +63,12 @@ impl Service {
         if !is_audited(request) {
             return Ok(None);
         }
-        let entry = permit.caller().begin(method_grant(request.method()).0, permit.namespace())?;
-        Ok(entry.map(|entry| Entry { login: request.login() == Some(true), ..entry }))
+        let entry =
+            permit.caller().begin_audit(method_path_and_role(request.method()).0, permit.namespace())?;
+        Ok(entry.map(|entry| Entry { login: request.login_change() == Some(true), ..entry }))
     }
 
-    pub(super) fn end_audit(
+    pub(super) fn finish_audit(
         &self,
         permit: &Permit<'_>,
         entry: Entry,
@@ -78,13 +80,13 @@ impl Service {
             (Method::Create, Err(_)) => "",
             _ => &request.session_id,
         };
-        let target = self.target(permit.namespace(), id);
+        let target = self.resolve_target(permit.namespace(), id);
         let session = target.map(|target| format!("{:032x}", u128::from_be_bytes(target.key.0)));
         let entry = Entry { session: session.unwrap_or_default(), ..entry };
-        permit.caller().ended(Some(entry), reason_of(response));
+        permit.caller().finish_audit(Some(entry), failure_reason(response));
     }
 }
 
-fn reason_of<T>(result: &Result<T, Failure>) -> Option<&'static str> {
+fn failure_reason<T>(result: &Result<T, Failure>) -> Option<&'static str> {
     result.as_ref().err().map(|failure| failure.reason().as_str())
 }

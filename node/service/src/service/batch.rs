@@ -3,21 +3,23 @@
 use std::time::Duration;
 
 use futures::stream::{self, StreamExt};
-use sojourn_base::status::{Failure, Reason, UNASKED_REGIONS};
+use sojourn_base::status::{Failure, Reason, UNREACHABLE_REGIONS_KEY};
 use sojourn_base::telemetry::Method;
-use sojourn_replication::Unknown;
+use sojourn_replication::LookupMiss;
 
-use super::{Malformed, Origin, Permit, Request, Response, Service, Wait};
+use super::{MalformedOperation, Permit, Request, RequestSource, Response, Service, Wait};
 use crate::access::Role;
-use crate::coordinator::{Deadline, Operation, ReadAnswer, ReadOptions, Stop, check_namespace};
+use crate::coordinator::{AttemptError, Deadline, Operation, ReadOptions, ReadResult, check_namespace};
 
 /// The maximum number of concurrent reads in one batch. It is high enough to run a whole batch concurrently,
 /// so that unknown IDs share their lookups.
-const BATCH_READS_MAX: usize = 256;
+const CONCURRENT_READS_MAX: usize = 256;
 
 /// A request to read several sessions with the same options.
 pub struct BatchRead {
-    pub origin: Origin,
+    /// Whether the request came from a client or from another node.
+    pub origin: RequestSource,
+    /// The IDs of the sessions to read.
     pub session_ids: Vec<String>,
     /// The read options, or the error from decoding them, with which each read then fails.
     pub options: Result<ReadOptions, Failure>,
@@ -32,43 +34,47 @@ impl Service {
         batch: BatchRead,
         timeout: Option<Duration>,
     ) -> Result<Vec<Result<Response, Failure>>, Failure> {
-        permit.require(Role::Read)?;
-        let _in_flight =
-            permit.caller().enter().map_err(|failure| self.rejected(Method::BatchGet, failure))?;
-        let began = self.coordinator.env.clock.monotonic();
-        let results = match self.readiness(batch.origin, || false) {
+        permit.require_role(Role::Read)?;
+        let _in_flight = permit
+            .caller()
+            .acquire_in_flight_slot()
+            .map_err(|failure| self.record_rejection(Method::BatchGet, failure))?;
+        let started_at = self.coordinator.env.clock.monotonic();
+        let results = match self.choose_admission(batch.origin, || false) {
             Ok(admission) => {
-                self.admit_to_node(admission, timeout, |deadline| self.read_each(permit, batch, deadline))
-                    .await
+                self.run_with_admission(admission, timeout, |deadline| {
+                    self.run_batch_reads(permit, batch, deadline)
+                })
+                .await
             }
             Err(failure) => Err(failure),
         };
-        self.observe(Method::BatchGet, results.as_ref().err(), began);
+        self.record_request(Method::BatchGet, results.as_ref().err(), started_at);
         results
     }
 
     /// Reads a session as part of a request that [`Self::execute`] has admitted.
-    pub async fn read_within(
+    pub async fn read_admitted(
         &self,
         permit: &Permit<'_>,
         session_id: String,
         options: ReadOptions,
         deadline: Deadline,
     ) -> Result<Response, Failure> {
-        permit.require(Role::Read)?;
+        permit.require_role(Role::Read)?;
         let mut request = Request::new(session_id, Operation::Read(options));
         self.dispatch(permit.namespace(), &mut request, Wait::Dispatch, deadline).await
     }
 
-    async fn read_each(
+    async fn run_batch_reads(
         &self,
         permit: &Permit<'_>,
-        BatchRead { origin, session_ids, options }: BatchRead,
+        BatchRead { origin: source, session_ids, options }: BatchRead,
         deadline: Deadline,
     ) -> Result<Vec<Result<Response, Failure>>, Failure> {
         check_namespace(permit.namespace())?;
         if options.as_ref().is_ok_and(|options| options.touch) {
-            return Err(Failure::field(
+            return Err(Failure::invalid_field(
                 "options.touch",
                 "false in a batch; touch each session with Get or Touch",
             ));
@@ -81,37 +87,41 @@ impl Service {
             return Err(failure.with("limit", limit).with("actual", count));
         }
         let reads = session_ids.into_iter().map(|session_id| {
-            let malformed = |failure| Malformed { method: Method::Get, failure, login: None };
+            let malformed = |failure| MalformedOperation { method: Method::Get, failure, login_change: None };
             let operation = options.clone().map(Operation::Read).map_err(malformed);
-            self.read_one(permit, Request { origin, session_id, operation }, deadline)
+            self.read_batch_item(permit, Request { source, session_id, operation }, deadline)
         });
-        let results = stream::iter(reads).buffered(BATCH_READS_MAX);
+        let results = stream::iter(reads).buffered(CONCURRENT_READS_MAX);
         Ok(results
-            .map(|result| if count == 1 { result } else { result.map_err(without_proof) })
+            .map(|result| if count == 1 { result } else { result.map_err(mark_not_found_uncertain) })
             .collect()
             .await)
     }
 
-    async fn read_one(
+    async fn read_batch_item(
         &self,
         permit: &Permit<'_>,
         mut request: Request,
         deadline: Deadline,
     ) -> Result<Response, Failure> {
-        let wait = match self.attempt(permit, &request, |record, token, _| ReadAnswer::of(record, token)) {
-            Ok(response) => return Ok(response),
-            Err(Stop::Failed(failure)) => return Err(failure),
-            Err(Stop::Wait(wait)) => wait,
-        };
+        let wait =
+            match self.attempt(permit, &request, |record, token, _| ReadResult::from_record(record, token)) {
+                Ok(response) => return Ok(response),
+                Err(AttemptError::Failed(failure)) => return Err(failure),
+                Err(AttemptError::Wait(wait)) => wait,
+            };
         self.dispatch(permit.namespace(), &mut request, wait, deadline).await
     }
 }
 
 /// Turns a not-found error into a retryable one if some regions could not be queried. A batch has only one
 /// causal token, which cannot prove that the batch's other sessions have expired.
-fn without_proof(failure: Failure) -> Failure {
-    match failure.fact(UNASKED_REGIONS).filter(|_| failure.reason() == Reason::SessionNotFound) {
-        Some(regions) => Unknown::Unasked(regions.split(',').map(str::to_owned).collect()).into(),
+fn mark_not_found_uncertain(failure: Failure) -> Failure {
+    match failure
+        .metadata_value(UNREACHABLE_REGIONS_KEY)
+        .filter(|_| failure.reason() == Reason::SessionNotFound)
+    {
+        Some(regions) => LookupMiss::Unasked(regions.split(',').map(str::to_owned).collect()).into(),
         None => failure,
     }
 }

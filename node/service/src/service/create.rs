@@ -3,76 +3,78 @@
 use sojourn_base::status::Failure;
 use sojourn_model::session::ReplicaId;
 
-use super::{Origin, Service, ids};
-use crate::coordinator::{CreateSession, Place, Target, check_namespace};
+use super::{RequestSource, Service, ids};
+use crate::coordinator::{CreateSession, PartitionLocation, Target, check_namespace};
 
 /// The maximum number of IDs to generate before forwarding the request instead. The limit is needed because
 /// this node may lose its last partition during the search.
-const DRAWS_MAX: usize = 100_000;
+const ID_ATTEMPTS_MAX: usize = 100_000;
 
 /// The node on which a new session is created.
-pub(super) enum NewPlace {
+pub(super) enum CreateRoute {
     /// Create the session on this node, with this ID.
-    Here(String, Target),
+    Local(String, Target),
     /// Forward the request to the first of these nodes that responds.
-    There(Vec<ReplicaId>),
+    Remote(Vec<ReplicaId>),
 }
 
 impl Service {
     /// Validates an adopted ID or generates a new one, and decides which node creates the session. Sets
     /// `create.is_new_id` accordingly.
-    pub(super) async fn place_new(
+    pub(super) async fn route_create(
         &self,
         namespace: &str,
         adopted_id: &str,
         create: &mut CreateSession,
-        origin: Origin,
-    ) -> Result<NewPlace, Failure> {
+        origin: RequestSource,
+    ) -> Result<CreateRoute, Failure> {
         check_namespace(namespace)?;
         // Only peers may set this flag: nodes of the previous release use it to forward Redis keys.
-        if create.open_ended && origin == Origin::Client {
-            return Err(Failure::field(
+        if create.open_ended && origin == RequestSource::Client {
+            return Err(Failure::invalid_field(
                 "open_ended",
                 "false, because only Redis keys can have no absolute timeout",
             ));
         }
         create.is_new_id = adopted_id.is_empty();
         if create.is_new_id {
-            let elsewhere = || NewPlace::There(self.coordinator.router.others());
+            let remote = || CreateRoute::Remote(self.coordinator.router.other_serving_nodes());
             return Ok(self
-                .mint_here(namespace)
-                .map_or_else(elsewhere, |(id, target)| NewPlace::Here(id, target)));
+                .generate_local_id(namespace)
+                .map_or_else(remote, |(id, target)| CreateRoute::Local(id, target)));
         }
         ids::check_adopted_id(adopted_id, self.allows_adopted_ids(namespace, origin).await?)?;
-        let target = self.held_target(namespace, adopted_id).await?;
-        Ok(match self.coordinator.place(target.partition) {
-            Place::Here => NewPlace::Here(adopted_id.to_owned(), target),
-            Place::There(replicas) => NewPlace::There(replicas),
+        let target = self.resolve_stored_target(namespace, adopted_id).await?;
+        Ok(match self.coordinator.locate_partition(target.partition) {
+            PartitionLocation::Here => CreateRoute::Local(adopted_id.to_owned(), target),
+            PartitionLocation::There(replicas) => CreateRoute::Remote(replicas),
         })
     }
 
-    async fn allows_adopted_ids(&self, namespace: &str, origin: Origin) -> Result<bool, Failure> {
+    async fn allows_adopted_ids(&self, namespace: &str, origin: RequestSource) -> Result<bool, Failure> {
         // The forwarding node has already checked this.
-        if origin == Origin::Peer {
+        if origin == RequestSource::Peer {
             return Ok(true);
         }
         let policy = self.coordinator.policy(namespace).await?;
-        Ok(policy.adopted_ids_allowed.map_or(self.coordinator.config.adopted_ids_allowed, |set| set == 1))
+        Ok(policy
+            .adopted_ids_allowed
+            .map_or(self.coordinator.config.adopted_ids_allowed, |setting| setting == 1))
     }
 
     /// Generates IDs until one maps to a partition that this node serves, so that the write does not have to
     /// be forwarded.
-    fn mint_here(&self, namespace: &str) -> Option<(String, Target)> {
+    fn generate_local_id(&self, namespace: &str) -> Option<(String, Target)> {
         let router = &self.coordinator.router;
-        if !router.holds_any() {
+        if !router.serves_any_partition() {
             return None;
         }
         // A public hash of the ID selects the partition, so this choice costs only a few of its 256 random bits.
-        let ids = std::iter::repeat_with(|| ids::mint(&self.coordinator.env.rng));
+        let ids = std::iter::repeat_with(|| ids::generate(&self.coordinator.env.rng));
         let targets = ids.map(|id| {
-            let target = self.locate(namespace, &id);
+            let target = self.new_session_target(namespace, &id);
             (id, target)
         });
-        targets.take(DRAWS_MAX).find(|(_, target)| router.is_here(target.partition))
+        targets.take(ID_ATTEMPTS_MAX).find(|(_, target)| router.serves_partition(target.partition))
     }
 }

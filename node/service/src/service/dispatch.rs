@@ -4,9 +4,11 @@ use sojourn_base::status::{Failure, Reason};
 use sojourn_base::telemetry::Method;
 use sojourn_model::session::SecretHash;
 
-use super::create::NewPlace;
-use super::{Origin, Request, Response, Service, Wait, ids};
-use crate::coordinator::{self, Call, Deadline, Operation, Place, Target, check_namespace};
+use super::create::CreateRoute;
+use super::{Request, RequestSource, Response, Service, Wait, ids};
+use crate::coordinator::{
+    self, Deadline, Operation, PartitionLocation, RequestContext, Target, check_namespace,
+};
 
 impl Service {
     /// Continues a request after its first attempt. The routing future is boxed, so that requests that only
@@ -20,7 +22,7 @@ impl Service {
     ) -> Result<Response, Failure> {
         match (wait, &request.operation) {
             (Wait::Local(target, wait), Ok(operation)) => {
-                self.run(Call { namespace, target, operation }, wait, deadline).await
+                self.run_on_coordinator(RequestContext { namespace, target, operation }, wait, deadline).await
             }
             _ => Box::pin(self.route(namespace, request, deadline)).await,
         }
@@ -37,7 +39,7 @@ impl Service {
         // Only this node remembers the outcome of a write that it has applied, so a retry must stay here.
         let is_behind =
             !self.coordinator.engine.is_current() && !self.is_retry_of_applied_write(namespace, request);
-        let Request { origin, session_id, operation } = request;
+        let Request { source, session_id, operation } = request;
         let operation = match operation {
             Ok(operation) => operation,
             Err(malformed) => {
@@ -49,71 +51,73 @@ impl Service {
             }
         };
         let router = &self.coordinator.router;
-        let mut new = None;
-        let (partition, place) = match operation {
+        let mut new_session = None;
+        let (partition, location) = match operation {
             Operation::Create(create) => {
-                match self.place_new(namespace, session_id, create, *origin).await? {
-                    NewPlace::Here(id, target) => {
-                        new = Some((id, target));
-                        ((!create.is_new_id).then_some(target.partition), Place::Here)
+                match self.route_create(namespace, session_id, create, *source).await? {
+                    CreateRoute::Local(id, target) => {
+                        new_session = Some((id, target));
+                        ((!create.is_new_id).then_some(target.partition), PartitionLocation::Here)
                     }
-                    NewPlace::There(replicas) => (None, Place::There(replicas)),
+                    CreateRoute::Remote(replicas) => (None, PartitionLocation::There(replicas)),
                 }
             }
             _ => {
-                let partition = self.target(namespace, session_id)?.partition;
-                (Some(partition), router.place(partition))
+                let partition = self.resolve_target(namespace, session_id)?.partition;
+                (Some(partition), router.locate_partition(partition))
             }
         };
-        if let Place::There(replicas) = place {
-            return self.forward(namespace, session_id, operation, replicas, *origin, deadline).await;
+        if let PartitionLocation::There(replicas) = location {
+            return self.forward(namespace, session_id, operation, replicas, *source, deadline).await;
         }
         if is_behind {
             // A generated ID can belong to any partition, so any serving node can take that request.
-            let others =
-                partition.map_or_else(|| router.others(), |partition| router.other_replicas(partition));
-            match self.forward(namespace, session_id, operation, others, *origin, deadline).await {
+            let other_nodes = partition
+                .map_or_else(|| router.other_serving_nodes(), |partition| router.other_replicas(partition));
+            match self.forward(namespace, session_id, operation, other_nodes, *source, deadline).await {
                 // No replica ran the request, for example because the whole region is starting. Wait to catch
                 // up, and run it here.
-                Err(failure) if failure.reason() == Reason::NoReplica && *origin == Origin::Client => {
+                Err(failure) if failure.reason() == Reason::NoReplica && *source == RequestSource::Client => {
                     self.coordinator
-                        .wait_until_current(deadline.left_to_wait(&*self.coordinator.env.clock))
+                        .wait_until_caught_up(deadline.wait_budget(&*self.coordinator.env.clock))
                         .await?;
                 }
                 response => return response,
             }
         }
-        match new {
-            Some((id, target)) => self.run_issuing(Call { namespace, target, operation }, id, deadline).await,
-            None => self.run_by_any_secret(namespace, session_id, operation, deadline).await,
+        match new_session {
+            Some((id, target)) => {
+                self.run_issuing_id(RequestContext { namespace, target, operation }, id, deadline).await
+            }
+            None => self.run_with_each_id_secret(namespace, session_id, operation, deadline).await,
         }
     }
 
     /// Runs an operation with the session key from each ID secret in turn, until one of them finds the
     /// session.
-    async fn run_by_any_secret(
+    async fn run_with_each_id_secret(
         &self,
         namespace: &str,
         id: &str,
         operation: &mut Operation,
         deadline: Deadline,
     ) -> Result<Response, Failure> {
-        let mut denied = None;
-        for target in self.candidates(namespace, id).await? {
-            match self.run_here(namespace, id, target, operation, deadline).await {
+        let mut first_not_found = None;
+        for target in self.candidate_targets(namespace, id).await? {
+            match self.run_on_target(namespace, id, target, operation, deadline).await {
                 // The lookup covered only this session key. Other nodes may store the session under the key
                 // from another secret.
                 Err(failure) if failure.reason() == Reason::SessionNotFound => {
-                    denied.get_or_insert(failure);
+                    first_not_found.get_or_insert(failure);
                 }
                 response => return response,
             }
         }
-        Err(denied.unwrap_or_else(Failure::not_found))
+        Err(first_not_found.unwrap_or_else(Failure::not_found))
     }
 
     /// Runs an operation on this node. For a rotation, also generates the new session ID.
-    async fn run_here(
+    async fn run_on_target(
         &self,
         namespace: &str,
         id: &str,
@@ -123,50 +127,56 @@ impl Service {
     ) -> Result<Response, Failure> {
         let Operation::Rotate(rotate) = operation else {
             return self
-                .run(Call { namespace, target, operation }, coordinator::Wait::Admission, deadline)
+                .run_on_coordinator(
+                    RequestContext { namespace, target, operation },
+                    coordinator::Wait::Admission,
+                    deadline,
+                )
                 .await;
         };
-        let first_id = ids::parse(id)?.first;
-        let id_secret = self.id_secrets.of(&target.key, namespace, first_id);
+        let first_id = ids::parse(id)?.first_id;
+        let id_secret = self.id_secrets.secret_for_key(&target.key, namespace, first_id);
         let rng = &self.coordinator.env.rng;
-        let secret = ids::new_secret(id_secret, rng, namespace, id, &rotate.options.idempotency_key)?;
-        rotate.new_id = SecretHash::of(id_secret, namespace, first_id, &secret);
-        let end_if_replaced = rotate.end_if_replaced;
+        let secret =
+            ids::new_rotation_secret(id_secret, rng, namespace, id, &rotate.options.idempotency_key)?;
+        rotate.new_id = SecretHash::derive(id_secret, namespace, first_id, &secret);
+        let revoke_if_replaced = rotate.revoke_if_replaced;
 
-        let call = Call { namespace, target, operation };
-        let response = self.run_issuing(call, ids::rotated(first_id, &secret), deadline).await;
-        if end_if_replaced
+        let context = RequestContext { namespace, target, operation };
+        let response =
+            self.run_issuing_id(context, ids::format_rotated_id(first_id, &secret), deadline).await;
+        if revoke_if_replaced
             && response.as_ref().is_err_and(|failure| failure.reason() == Reason::SessionRotated)
         {
-            self.coordinator.end_by_replaced_id(namespace, target, deadline).await?;
+            self.coordinator.revoke_after_replay(namespace, target, deadline).await?;
         }
         response
     }
 
     /// Runs an operation that issues a new session ID. The client receives the ID whenever the write was
     /// applied, even with an error.
-    async fn run_issuing(
+    async fn run_issuing_id(
         &self,
-        call: Call<'_>,
+        context: RequestContext<'_>,
         session_id: String,
         deadline: Deadline,
     ) -> Result<Response, Failure> {
-        match self.run(call, coordinator::Wait::Admission, deadline).await {
+        match self.run_on_coordinator(context, coordinator::Wait::Admission, deadline).await {
             Ok(response) => Ok(Response { session_id, ..response }),
             Err(failure) => Err(failure.with_new_id(&session_id)),
         }
     }
 
-    async fn run(
+    async fn run_on_coordinator(
         &self,
-        call: Call<'_>,
+        context: RequestContext<'_>,
         wait: coordinator::Wait,
         deadline: Deadline,
     ) -> Result<Response, Failure> {
-        let outcome = self.coordinator.resume(call, wait, deadline).await?;
+        let outcome = self.coordinator.resume(context, wait, deadline).await?;
         Ok(Response {
             outcome,
-            key: call.target.key,
+            key: context.target.key,
             replica_id: self.replica_id(),
             session_id: String::new(),
         })

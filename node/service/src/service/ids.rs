@@ -4,10 +4,12 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use sojourn_base::env::{Rng, SharedRng};
 use sojourn_base::status::{Failure, Reason};
-use sojourn_model::session::secret::{SECRET_BYTES, SEPARATOR, has_id_characters, secret_of_retry};
+use sojourn_model::session::secret::{
+    SECRET_BYTES, SEPARATOR, derive_idempotent_secret, has_only_id_characters,
+};
 
 /// The number of random bytes in a generated session ID. These 256 bits encode to 43 characters.
-const ID_BYTES: usize = 32;
+const ID_RANDOM_BYTES: usize = 32;
 
 /// The maximum length of a session ID in bytes, excluding the secret that a rotation appends.
 const ID_BYTES_MAX: usize = 256;
@@ -17,65 +19,67 @@ const ADOPTED_ID_BYTES_MIN: usize = 22;
 
 /// The minimum length of a rotation's idempotency key, in bytes. The key must be unguessable, because anyone
 /// who has it and the old ID can obtain the new ID.
-const KEY_BYTES_MIN: usize = 16;
+const ROTATION_IDEMPOTENCY_KEY_BYTES_MIN: usize = 16;
 
 /// A session ID as presented by a client: `<first ID>`, or `<first ID>~<secret in base64url>` after a
 /// rotation.
 #[derive(Clone, Copy)]
-pub(super) struct ShownId<'a> {
+pub(super) struct PresentedId<'a> {
     /// The session's original ID, which locates its record.
-    pub(super) first: &'a str,
+    pub(super) first_id: &'a str,
     /// The rotation secret, which is checked against the session's latest rotation. `None` for an original
     /// ID.
-    pub(super) secret: Option<[u8; SECRET_BYTES]>,
+    pub(super) rotation_secret: Option<[u8; SECRET_BYTES]>,
 }
 
 /// Generates a random session ID.
 #[must_use]
-pub(super) fn mint(rng: &SharedRng) -> String {
-    let bytes: [u8; ID_BYTES] = rng.with(|rng| rng.random());
+pub(super) fn generate(rng: &SharedRng) -> String {
+    let bytes: [u8; ID_RANDOM_BYTES] = rng.with(|rng| rng.random());
     URL_SAFE_NO_PAD.encode(bytes)
 }
 
 /// Parses a session ID from a request. The error never contains the ID.
-pub(super) fn parse(id: &str) -> Result<ShownId<'_>, Failure> {
-    let Some((first, secret)) = id.split_once(SEPARATOR) else {
-        check_characters("session_id", id, 1)?;
-        return Ok(ShownId { first: id, secret: None });
+pub(super) fn parse(id: &str) -> Result<PresentedId<'_>, Failure> {
+    let Some((first_id, secret)) = id.split_once(SEPARATOR) else {
+        check_id_format("session_id", id, 1)?;
+        return Ok(PresentedId { first_id: id, rotation_secret: None });
     };
-    check_characters("session_id", first, 1)?;
+    check_id_format("session_id", first_id, 1)?;
     let secret = URL_SAFE_NO_PAD.decode(secret).ok().and_then(|secret| secret.try_into().ok());
     let allowed = "an ID that the cluster returned, with 22 base64url characters after the `~`";
-    let secret = secret.ok_or_else(|| Failure::field("session_id", allowed))?;
-    Ok(ShownId { first, secret: Some(secret) })
+    let secret = secret.ok_or_else(|| Failure::invalid_field("session_id", allowed))?;
+    Ok(PresentedId { first_id, rotation_secret: Some(secret) })
 }
 
 /// Returns whether a string has the format of a session ID.
-pub fn is_well_formed(id: &str) -> bool {
+pub fn is_well_formed_id(id: &str) -> bool {
     parse(id).is_ok()
 }
 
 /// Formats the session ID that a rotation issues.
 #[must_use]
-pub(super) fn rotated(first: &str, secret: &[u8; SECRET_BYTES]) -> String {
+pub(super) fn format_rotated_id(first: &str, secret: &[u8; SECRET_BYTES]) -> String {
     format!("{first}{SEPARATOR}{}", URL_SAFE_NO_PAD.encode(secret))
 }
 
 /// Returns the secret for a rotated ID. Without an idempotency key, the secret is random. With one, it is
 /// derived from that key and the presented ID, so that a retry gets the same ID although no node stores it.
-pub(super) fn new_secret(
+pub(super) fn new_rotation_secret(
     key_secret: &[u8; 32],
     rng: &SharedRng,
     namespace: &str,
-    shown_id: &str,
+    presented_id: &str,
     idempotency_key: &[u8],
 ) -> Result<[u8; SECRET_BYTES], Failure> {
     match idempotency_key.len() {
         0 => Ok(rng.with(|rng| rng.random())),
-        KEY_BYTES_MIN.. => Ok(secret_of_retry(key_secret, namespace, shown_id, idempotency_key)),
-        short => {
+        ROTATION_IDEMPOTENCY_KEY_BYTES_MIN.. => {
+            Ok(derive_idempotent_secret(key_secret, namespace, presented_id, idempotency_key))
+        }
+        length => {
             let allowed = "unset, or 16 to 64 random bytes, in a request that rotates the session ID";
-            Err(Failure::field("options.idempotency_key", allowed).with("actual", short))
+            Err(Failure::invalid_field("options.idempotency_key", allowed).with("actual", length))
         }
     }
 }
@@ -87,16 +91,16 @@ pub(super) fn check_adopted_id(id: &str, allowed: bool) -> Result<(), Failure> {
             leave adopted_session_id empty";
         return Err(Failure::new(Reason::AdoptedIdRefused, message).with("field", "adopted_session_id"));
     }
-    check_characters("adopted_session_id", id, ADOPTED_ID_BYTES_MIN)
+    check_id_format("adopted_session_id", id, ADOPTED_ID_BYTES_MIN)
 }
 
-fn check_characters(field: &str, id: &str, least: usize) -> Result<(), Failure> {
-    if (least..=ID_BYTES_MAX).contains(&id.len()) && has_id_characters(id.as_bytes()) {
+fn check_id_format(field: &str, id: &str, length_min: usize) -> Result<(), Failure> {
+    if (length_min..=ID_BYTES_MAX).contains(&id.len()) && has_only_id_characters(id.as_bytes()) {
         return Ok(());
     }
-    Err(Failure::field(
+    Err(Failure::invalid_field(
         field,
-        &format!("{least} to {ID_BYTES_MAX} visible ASCII characters other than `{SEPARATOR}`"),
+        &format!("{length_min} to {ID_BYTES_MAX} visible ASCII characters other than `{SEPARATOR}`"),
     ))
 }
 
@@ -105,27 +109,28 @@ mod tests {
     use super::*;
 
     #[test]
-    fn minted_ids_are_valid_and_differ() {
+    fn generated_ids_are_valid_and_distinct() {
         let rng = SharedRng::from_seed(1);
-        let (one, two) = (mint(&rng), mint(&rng));
+        let one = generate(&rng);
+        let two = generate(&rng);
         assert_eq!(one.len(), 43);
         assert_ne!(one, two);
         assert!(parse(&one).is_ok() && check_adopted_id(&one, true).is_ok());
     }
 
     #[test]
-    fn a_rotated_id_is_the_first_one_and_a_secret() {
-        let first = mint(&SharedRng::from_seed(1));
-        let id = rotated(&first, &[0xfe; 16]);
+    fn rotated_id_consists_of_first_id_and_secret() {
+        let first = generate(&SharedRng::from_seed(1));
+        let id = format_rotated_id(&first, &[0xfe; 16]);
         assert_eq!(id.len(), 66);
-        let shown = parse(&id).unwrap_or_else(|_| panic!("refused"));
-        assert_eq!((shown.first, shown.secret), (first.as_str(), Some([0xfe; 16])));
-        assert!(parse(&first).is_ok_and(|shown| shown.secret.is_none()));
+        let presented = parse(&id).unwrap_or_else(|_| panic!("refused"));
+        assert_eq!((presented.first_id, presented.rotation_secret), (first.as_str(), Some([0xfe; 16])));
+        assert!(parse(&first).is_ok_and(|presented| presented.rotation_secret.is_none()));
         assert!(check_adopted_id(&id, true).is_err(), "an adopted id cannot look like a rotated one");
     }
 
     #[test]
-    fn bad_ids_are_refused_without_showing_them() {
+    fn rejects_malformed_ids_without_leaking_them() {
         let short = format!("first~{}", "A".repeat(21));
         let other_form = format!("first~{}B", "A".repeat(21));
         let twice = format!("first~{}~{}", "A".repeat(22), "A".repeat(22));
@@ -142,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn adopted_ids_need_permission_and_length() {
+    fn rejects_disallowed_or_short_adopted_ids() {
         let reason = |id: &str, allowed| check_adopted_id(id, allowed).unwrap_err().reason();
         assert_eq!(reason(&"x".repeat(43), false), Reason::AdoptedIdRefused);
         assert_eq!(reason("short", true), Reason::InvalidField);

@@ -9,19 +9,19 @@ use super::Service;
 
 impl Service {
     /// Records the latency and any error of a finished request. `started_at` is on the monotonic clock.
-    pub(super) fn observe(&self, method: Method, failure: Option<&Failure>, began: Duration) {
+    pub(super) fn record_request(&self, method: Method, failure: Option<&Failure>, started_at: Duration) {
         let counters = &self.coordinator.counters;
-        let duration = self.coordinator.env.clock.monotonic().saturating_sub(began);
+        let duration = self.coordinator.env.clock.monotonic().saturating_sub(started_at);
         counters.durations().add(method, failure.is_none(), duration);
         if let Some(failure) = failure {
             counters.add_error(failure.reason().as_str());
-            traces::failed(failure.reason().as_str());
+            traces::record_error(failure.reason().as_str());
         }
     }
 
     /// Records a request that was rejected before it started, and returns `failure` unchanged.
-    pub(super) fn rejected(&self, method: Method, failure: Failure) -> Failure {
-        self.observe(method, Some(&failure), self.coordinator.env.clock.monotonic());
+    pub(super) fn record_rejection(&self, method: Method, failure: Failure) -> Failure {
+        self.record_request(method, Some(&failure), self.coordinator.env.clock.monotonic());
         failure
     }
 }

@@ -11,10 +11,10 @@ mod batch;
 mod create;
 mod dispatch;
 pub mod forward;
-mod guard;
 mod ids;
 pub mod keys;
 mod metrics;
+mod permit;
 mod request;
 mod sessions;
 mod target;
@@ -22,17 +22,17 @@ mod target;
 use std::sync::Arc;
 
 pub use batch::BatchRead;
-pub(crate) use forward::IdSeal;
-pub use guard::Permit;
-pub use guard::required_role;
-pub use ids::is_well_formed;
-pub use request::{Malformed, Origin, Request, Response};
+pub(crate) use forward::IdCipher;
+pub use ids::is_well_formed_id;
+pub use permit::Permit;
+pub use permit::required_role;
+pub use request::{MalformedOperation, Request, RequestSource, Response};
 pub use sessions::Wait;
 
 use sojourn_base::security::IdKeys;
 use sojourn_replication::Replication;
 
-use self::keys::{Keys, KeysParts};
+use self::keys::{KeyService, KeyServiceParts};
 use self::target::IdSecrets;
 use crate::access::Access;
 use crate::coordinator::Coordinator;
@@ -42,8 +42,8 @@ pub struct Service {
     coordinator: Arc<Coordinator>,
     replication: Arc<Replication>,
     id_secrets: IdSecrets,
-    id_seal: IdSeal,
-    keys: Arc<Keys>,
+    id_cipher: IdCipher,
+    keys: Arc<KeyService>,
 }
 
 impl Service {
@@ -57,31 +57,31 @@ impl Service {
         id_keys: &IdKeys,
     ) -> Self {
         let id_secrets = IdSecrets::new(id_keys.session_secrets());
-        let id_seal = IdSeal::new(key_secret, coordinator.env.rng.clone());
-        let keys = Keys::new(KeysParts {
+        let id_cipher = IdCipher::new(key_secret, coordinator.env.rng.clone());
+        let keys = KeyService::new(KeyServiceParts {
             coordinator: coordinator.clone(),
             replication: replication.clone(),
             access,
             key_secret: *key_secret,
             id_secrets: id_secrets.clone(),
-            id_seal: id_seal.clone(),
+            id_cipher: id_cipher.clone(),
         });
-        Self { coordinator, replication, id_secrets, id_seal, keys }
+        Self { coordinator, replication, id_secrets, id_cipher, keys }
     }
 
     /// Returns the service for Redis keys.
     #[must_use]
-    pub fn keys(&self) -> &Arc<Keys> {
+    pub fn keys(&self) -> &Arc<KeyService> {
         &self.keys
     }
 
     /// Returns the cipher for session IDs that are sent between nodes.
-    pub fn id_seal(&self) -> &IdSeal {
-        &self.id_seal
+    pub fn id_cipher(&self) -> &IdCipher {
+        &self.id_cipher
     }
 
     /// Returns this node's replica ID in the form that responses use.
     pub fn replica_id(&self) -> u32 {
-        self.coordinator.router.own().0.into()
+        self.coordinator.router.local_replica().0.into()
     }
 }

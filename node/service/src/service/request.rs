@@ -5,11 +5,11 @@ use sojourn_base::telemetry::Method;
 use sojourn_model::command::Changes;
 use sojourn_model::session::Key;
 
-use crate::coordinator::{Operation, Outcome, ReadAnswer};
+use crate::coordinator::{Operation, Outcome, ReadResult};
 
 /// Whether a request came directly from a client or was forwarded by a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Origin {
+pub enum RequestSource {
     /// A client sent the request, so it may be forwarded.
     Client,
     /// Another node forwarded the request after authorizing the client. It is never forwarded again.
@@ -18,24 +18,29 @@ pub enum Origin {
 
 /// A request for a single session. The namespace comes from the request's [`Permit`](super::Permit).
 pub struct Request {
-    pub origin: Origin,
+    /// Whether the request came from a client or from another node.
+    pub source: RequestSource,
     /// The session ID that the client presents. In a create request, it is the ID to adopt, or empty to
     /// generate one.
     pub session_id: String,
-    pub operation: Result<Operation, Malformed>,
+    /// The operation to run, or why it could not be decoded.
+    pub operation: Result<Operation, MalformedOperation>,
 }
 
 /// An operation that the front end could not decode. It is rate-limited, audited and counted like any other,
 /// and then fails.
-pub struct Malformed {
+pub struct MalformedOperation {
+    /// The method that was called.
     pub method: Method,
+    /// The error to return to the client.
     pub failure: Failure,
     /// `Some(true)` if the request is a login, `Some(false)` if it is a logout, and `None` if it is neither.
-    pub login: Option<bool>,
+    pub login_change: Option<bool>,
 }
 
 /// The result of a [`Request`]. `R` is the type into which the front end encodes a read.
-pub struct Response<R = ReadAnswer> {
+pub struct Response<R = ReadResult> {
+    /// The result of the operation.
     pub outcome: Outcome<R>,
     /// The session key. In a forwarded response, it is all zeros unless the response includes the session.
     pub key: Key,
@@ -48,7 +53,7 @@ pub struct Response<R = ReadAnswer> {
 impl Request {
     /// Creates a well-formed client request.
     pub fn new(session_id: String, operation: Operation) -> Self {
-        Self { origin: Origin::Client, session_id, operation: Ok(operation) }
+        Self { source: RequestSource::Client, session_id, operation: Ok(operation) }
     }
 
     pub(crate) fn method(&self) -> Method {
@@ -67,14 +72,14 @@ impl Request {
 
     /// Returns `Some(true)` if the request is a login, `Some(false)` if it is a logout, and `None` if it is
     /// neither.
-    pub(super) fn login(&self) -> Option<bool> {
+    pub(super) fn login_change(&self) -> Option<bool> {
         let login = |changes: &Changes| changes.set_auth.as_ref().map(|auth| !auth.principal.is_empty());
         match &self.operation {
             Ok(Operation::Create(create)) => login(&create.changes.changes),
             Ok(Operation::Update(update)) => login(&update.update().changes),
             Ok(Operation::Rotate(rotate)) => login(&rotate.changes.changes),
             Ok(_) => None,
-            Err(malformed) => malformed.login,
+            Err(malformed) => malformed.login_change,
         }
     }
 }

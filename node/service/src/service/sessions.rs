@@ -5,12 +5,14 @@ use std::time::Duration;
 use sojourn_base::status::{Failure, Reason};
 use sojourn_base::telemetry::Method;
 use sojourn_model::session::{DecodeError, Key};
-use sojourn_storage::engine::Tally;
+use sojourn_storage::engine::NamespaceUsage;
 
 use super::audit::is_audited;
-use super::guard::method_grant;
-use super::{Origin, Permit, Request, Response, Service};
-use crate::coordinator::{self, Attempt, Call, Deadline, LiveRecord, Operation, Stop, Target};
+use super::permit::method_path_and_role;
+use super::{Permit, Request, RequestSource, Response, Service};
+use crate::coordinator::{
+    self, Attempt, AttemptError, Deadline, LiveRecord, Operation, RequestContext, Target,
+};
 
 /// What a request must wait for after its first attempt. The attempt has changed nothing.
 pub enum Wait {
@@ -31,25 +33,30 @@ impl Service {
         &self,
         permit: &Permit<'_>,
         request: &Request,
-        show: impl FnOnce(LiveRecord<'_>, &[u8], &Key) -> Result<R, DecodeError>,
+        encode_read: impl FnOnce(LiveRecord<'_>, &[u8], &Key) -> Result<R, DecodeError>,
     ) -> Attempt<Response<R>, Wait> {
         let method = request.method();
-        permit.require(method_grant(method).1)?;
+        permit.require_role(method_path_and_role(method).1)?;
         // Audited and malformed requests always take the slow path, because only `resume` writes audit
         // entries.
         let Some(operation) = request.operation.as_ref().ok().filter(|_| !is_audited(request)) else {
-            return Err(Stop::Wait(Wait::Dispatch));
+            return Err(AttemptError::Wait(Wait::Dispatch));
         };
-        let began = self.coordinator.env.clock.monotonic();
+        let started_at = self.coordinator.env.clock.monotonic();
         let namespace = permit.namespace();
-        let target = self.target_here(namespace, &request.session_id).ok_or(Stop::Wait(Wait::Dispatch))?;
-        let call = Call { namespace, target, operation };
-        let outcome = match self.coordinator.attempt(call, |record, token| show(record, token, &target.key)) {
+        let target = self
+            .resolve_local_target(namespace, &request.session_id)
+            .ok_or(AttemptError::Wait(Wait::Dispatch))?;
+        let context = RequestContext { namespace, target, operation };
+        let outcome = match self
+            .coordinator
+            .attempt(context, |record, token| encode_read(record, token, &target.key))
+        {
             Ok(outcome) => Ok(outcome),
-            Err(Stop::Failed(failure)) => Err(failure),
-            Err(Stop::Wait(wait)) => return Err(Stop::Wait(Wait::Local(target, wait))),
+            Err(AttemptError::Failed(failure)) => Err(failure),
+            Err(AttemptError::Wait(wait)) => return Err(AttemptError::Wait(Wait::Local(target, wait))),
         };
-        self.observe(method, outcome.as_ref().err(), began);
+        self.record_request(method, outcome.as_ref().err(), started_at);
         Ok(Response {
             outcome: outcome?,
             key: target.key,
@@ -68,52 +75,56 @@ impl Service {
         timeout: Option<Duration>,
     ) -> Result<Response, Failure> {
         let method = request.method();
-        permit.require(method_grant(method).1)?;
-        let _in_flight = permit.caller().enter().map_err(|failure| self.rejected(method, failure))?;
+        permit.require_role(method_path_and_role(method).1)?;
+        let _in_flight = permit
+            .caller()
+            .acquire_in_flight_slot()
+            .map_err(|failure| self.record_rejection(method, failure))?;
         if method == Method::Create {
-            self.check_quota(permit).map_err(|failure| self.rejected(method, failure))?;
+            self.check_quota(permit).map_err(|failure| self.record_rejection(method, failure))?;
         }
         let entry = Self::begin_audit(permit, &request)?;
 
-        let began = self.coordinator.env.clock.monotonic();
+        let started_at = self.coordinator.env.clock.monotonic();
         let namespace = permit.namespace();
-        let origin = request.origin;
+        let origin = request.source;
         let is_retry = || self.is_retry_of_applied_write(namespace, &request);
-        let response = match self.readiness(origin, is_retry) {
+        let response = match self.choose_admission(origin, is_retry) {
             Ok(admission) => {
-                self.admit_to_node(admission, timeout, |deadline| {
+                self.run_with_admission(admission, timeout, |deadline| {
                     self.dispatch(namespace, &mut request, wait, deadline)
                 })
                 .await
             }
             Err(failure) => Err(failure),
         };
-        self.observe(method, response.as_ref().err(), began);
+        self.record_request(method, response.as_ref().err(), started_at);
         if let Some(entry) = entry {
-            self.end_audit(permit, entry, &request, &response);
+            self.finish_audit(permit, entry, &request, &response);
         }
         response
     }
 
     fn check_quota(&self, permit: &Permit<'_>) -> Result<(), Failure> {
         permit.caller().admit_session(permit.namespace(), || {
-            let Tally { sessions, bytes } = self.coordinator.engine.tally_of(permit.namespace());
+            let NamespaceUsage { sessions, bytes } =
+                self.coordinator.engine.namespace_usage(permit.namespace());
             (sessions, bytes)
         })
     }
 
     /// Decides how to admit a request, based on this node's readiness. A node that is not ready accepts only
     /// retries of writes that it has applied.
-    pub(super) fn readiness(
+    pub(super) fn choose_admission(
         &self,
-        origin: Origin,
+        origin: RequestSource,
         is_retry: impl FnOnce() -> bool,
-    ) -> Result<Admission, Failure> {
-        match self.coordinator.refuse_if_unready() {
-            Ok(()) => Ok(Admission::WithSlot),
-            Err(_) if is_retry() => Ok(Admission::RetryOnly),
+    ) -> Result<AdmissionMode, Failure> {
+        match self.coordinator.check_ready() {
+            Ok(()) => Ok(AdmissionMode::WithSlot),
+            Err(_) if is_retry() => Ok(AdmissionMode::RetryOnly),
             // This error makes the forwarding node try the next replica.
-            Err(_) if origin == Origin::Peer => {
+            Err(_) if origin == RequestSource::Peer => {
                 Err(Failure::new(Reason::NoReplica, "the replica is not ready to serve requests"))
             }
             Err(failure) => Err(failure),
@@ -121,15 +132,15 @@ impl Service {
     }
 
     /// Runs a request with a deadline, and with an in-flight slot if `admission` requires one.
-    pub(super) async fn admit_to_node<T, Work: Future<Output = Result<T, Failure>>>(
+    pub(super) async fn run_with_admission<T, Work: Future<Output = Result<T, Failure>>>(
         &self,
-        admission: Admission,
+        admission: AdmissionMode,
         timeout: Option<Duration>,
         work: impl FnOnce(Deadline) -> Work,
     ) -> Result<T, Failure> {
         match admission {
-            Admission::WithSlot => self.coordinator.admitted(timeout, work).await,
-            Admission::RetryOnly => self.coordinator.in_time(timeout, work).await,
+            AdmissionMode::WithSlot => self.coordinator.run_admitted(timeout, work).await,
+            AdmissionMode::RetryOnly => self.coordinator.run_with_deadline(timeout, work).await,
         }
     }
 
@@ -140,13 +151,13 @@ impl Service {
             // Any other operation can be repeated at another node, whatever its outcome was here.
             _ => return false,
         };
-        let target = self.target(namespace, &request.session_id);
-        !key.is_empty() && target.is_ok_and(|target| self.coordinator.has_done(target, key))
+        let target = self.resolve_target(namespace, &request.session_id);
+        !key.is_empty() && target.is_ok_and(|target| self.coordinator.has_applied_write(target, key))
     }
 }
 
 /// The mode in which a request is admitted to this node.
-pub(super) enum Admission {
+pub(super) enum AdmissionMode {
     /// The request takes one of the node's in-flight slots.
     WithSlot,
     /// The request is a retry of an applied write. The node is not ready, but still reports that write's

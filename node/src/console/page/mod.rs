@@ -8,44 +8,46 @@ use axum::http::header::{
 };
 use axum::response::{IntoResponse, Response};
 
-const INDEX: &str = include_str!("index.html");
+const INDEX_HTML: &str = include_str!("index.html");
 
-const HTML: &str = "text/html; charset=utf-8";
-const CSS: &str = "text/css; charset=utf-8";
-const SCRIPT: &str = "text/javascript; charset=utf-8";
+const HTML_CONTENT_TYPE: &str = "text/html; charset=utf-8";
+const CSS_CONTENT_TYPE: &str = "text/css; charset=utf-8";
+const JS_CONTENT_TYPE: &str = "text/javascript; charset=utf-8";
 
 /// The name, content type and content of each static file.
-const FILES: [(&str, &str, &str); 10] = [
-    ("style.css", CSS, include_str!("style.css")),
-    ("main.js", SCRIPT, include_str!("main.js")),
-    ("dom.js", SCRIPT, include_str!("dom.js")),
-    ("units.js", SCRIPT, include_str!("units.js")),
-    ("topology.js", SCRIPT, include_str!("topology.js")),
-    ("map.js", SCRIPT, include_str!("map.js")),
-    ("rates.js", SCRIPT, include_str!("rates.js")),
-    ("nodes.js", SCRIPT, include_str!("nodes.js")),
-    ("operator.js", SCRIPT, include_str!("operator.js")),
-    ("explain.js", SCRIPT, include_str!("explain.js")),
+const STATIC_FILES: [(&str, &str, &str); 10] = [
+    ("style.css", CSS_CONTENT_TYPE, include_str!("style.css")),
+    ("main.js", JS_CONTENT_TYPE, include_str!("main.js")),
+    ("dom.js", JS_CONTENT_TYPE, include_str!("dom.js")),
+    ("units.js", JS_CONTENT_TYPE, include_str!("units.js")),
+    ("topology.js", JS_CONTENT_TYPE, include_str!("topology.js")),
+    ("map.js", JS_CONTENT_TYPE, include_str!("map.js")),
+    ("rates.js", JS_CONTENT_TYPE, include_str!("rates.js")),
+    ("nodes.js", JS_CONTENT_TYPE, include_str!("nodes.js")),
+    ("operator.js", JS_CONTENT_TYPE, include_str!("operator.js")),
+    ("explain.js", JS_CONTENT_TYPE, include_str!("explain.js")),
 ];
 
 /// The Content Security Policy. The page may load from and connect to this node only, and cannot be framed.
 /// Untrusted text that reaches the page by mistake therefore cannot run or send data elsewhere.
-const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; \
+const CSP_HEADER_VALUE: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; \
                       img-src 'self' data:; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
-pub(super) async fn index() -> Response {
-    answer(HTML, INDEX)
+pub(super) async fn serve_index() -> Response {
+    static_response(HTML_CONTENT_TYPE, INDEX_HTML)
 }
 
-pub(super) async fn file(Path(name): Path<String>) -> Response {
-    let found = FILES.into_iter().find(|(known, ..)| *known == name);
-    found.map_or(StatusCode::NOT_FOUND.into_response(), |(_, kind, content)| answer(kind, content))
+pub(super) async fn serve_static_file(Path(name): Path<String>) -> Response {
+    let found = STATIC_FILES.into_iter().find(|(known, ..)| *known == name);
+    found.map_or(StatusCode::NOT_FOUND.into_response(), |(_, content_type, content)| {
+        static_response(content_type, content)
+    })
 }
 
-fn answer(kind: &'static str, content: &'static str) -> Response {
+fn static_response(content_type: &'static str, content: &'static str) -> Response {
     let headers = [
-        (CONTENT_TYPE, kind),
-        (CONTENT_SECURITY_POLICY, POLICY),
+        (CONTENT_TYPE, content_type),
+        (CONTENT_SECURITY_POLICY, CSP_HEADER_VALUE),
         (X_CONTENT_TYPE_OPTIONS, "nosniff"),
         (REFERRER_POLICY, "no-referrer"),
         // Make browsers revalidate, because a new release serves different content under the same names.

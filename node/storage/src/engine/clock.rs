@@ -21,7 +21,7 @@ pub struct ClockVerdict {
     pub state: ClockState,
     /// This node's wall clock minus the median of all clocks, in milliseconds.
     pub offset_ms: i64,
-    /// The expected value of [`Now::wall_less_monotonic_ms`], which is used to detect clock jumps.
+    /// The expected value of [`Now::wall_minus_monotonic_ms`], which is used to detect clock jumps.
     ///
     /// This is the value that would put the wall clock at the median of all clocks. Until a majority has
     /// agreed, it is the value at startup. It is `None` in a single-node cluster.
@@ -76,12 +76,12 @@ impl From<ClockError> for EngineError {
 }
 
 /// The value of `ClockGuard::expected_ms` that represents `None`.
-const NONE: i64 = i64::MIN;
+const NO_EXPECTED_MS: i64 = i64::MIN;
 
 /// The latest clock verdict, mirrored in atomics so that every request can check it without a lock.
 pub(super) struct ClockGuard {
     offset_max_ms: u64,
-    is_off: AtomicBool,
+    is_out_of_sync: AtomicBool,
     is_waiting: AtomicBool,
     is_agreed: AtomicBool,
     /// The expected difference between the wall clock and the monotonic clock, or `NO_EXPECTED_MS`.
@@ -93,22 +93,22 @@ impl ClockGuard {
     pub(super) fn new(offset_max_ms: u64) -> Self {
         Self {
             offset_max_ms,
-            is_off: AtomicBool::new(false),
+            is_out_of_sync: AtomicBool::new(false),
             is_waiting: AtomicBool::new(false),
             is_agreed: AtomicBool::new(false),
-            expected_ms: AtomicI64::new(NONE),
+            expected_ms: AtomicI64::new(NO_EXPECTED_MS),
             verdict: watch::Sender::default(),
         }
     }
 
-    fn set(&self, verdict: ClockVerdict) {
-        self.expected_ms.store(verdict.expected_ms.unwrap_or(NONE), Ordering::Relaxed);
-        self.is_off.store(verdict.state == ClockState::Off, Ordering::Relaxed);
+    fn set_verdict(&self, verdict: ClockVerdict) {
+        self.expected_ms.store(verdict.expected_ms.unwrap_or(NO_EXPECTED_MS), Ordering::Relaxed);
+        self.is_out_of_sync.store(verdict.state == ClockState::Off, Ordering::Relaxed);
         self.is_waiting.store(verdict.state == ClockState::Waiting, Ordering::Relaxed);
         self.is_agreed.store(verdict.state == ClockState::Agreed, Ordering::Relaxed);
-        let before = self.verdict.send_replace(verdict).state;
-        if before != verdict.state {
-            tell(verdict);
+        let previous_state = self.verdict.send_replace(verdict).state;
+        if previous_state != verdict.state {
+            log_verdict(verdict);
         }
     }
 
@@ -120,10 +120,10 @@ impl ClockGuard {
         // The monotonic clock does not jump, so a change in the difference between the two clocks reveals a
         // wall clock jump.
         let offset_ms = match self.expected_ms.load(Ordering::Relaxed) {
-            NONE => 0,
-            expected_ms => now.wall_less_monotonic_ms().saturating_sub(expected_ms),
+            NO_EXPECTED_MS => 0,
+            expected_ms => now.wall_minus_monotonic_ms().saturating_sub(expected_ms),
         };
-        if self.is_off.load(Ordering::Relaxed) || offset_ms.unsigned_abs() > self.offset_max_ms {
+        if self.is_out_of_sync.load(Ordering::Relaxed) || offset_ms.unsigned_abs() > self.offset_max_ms {
             return Err(ClockError::Off { offset_ms, offset_max_ms: self.offset_max_ms });
         }
         Ok(now.wall_ms)
@@ -142,7 +142,7 @@ impl ClockGuard {
     }
 }
 
-fn tell(verdict: ClockVerdict) {
+fn log_verdict(verdict: ClockVerdict) {
     let offset_ms = verdict.offset_ms;
     match verdict.state {
         ClockState::Off => {
@@ -167,7 +167,7 @@ fn tell(verdict: ClockVerdict) {
 impl Engine {
     /// Sets the result of the latest comparison between this node's clock and its peers' clocks.
     pub fn set_clock(&self, verdict: ClockVerdict) {
-        self.shared.clock_guard.set(verdict);
+        self.shared.clock_guard.set_verdict(verdict);
     }
 
     /// Returns this node's clock minus its peers' clocks, in milliseconds.
@@ -189,7 +189,7 @@ impl Engine {
     /// since the Unix epoch, or 0 if there is none.
     #[must_use]
     pub fn earlier_wall_ms(&self) -> u64 {
-        self.shared.earlier_wall_ms
+        self.shared.previous_run_wall_ms
     }
 
     /// Returns the current wall clock time for expiry checks, in milliseconds since the Unix epoch.

@@ -3,7 +3,7 @@
 use bytes::{Buf, Bytes};
 use sojourn_model::session::{Key, Origin, ReplicaId, VersionVector, varint};
 
-pub(super) use sojourn_model::session::varint::put as put_number;
+pub(super) use sojourn_model::session::varint::write_varint as put_number;
 
 /// A decoding error: the input is truncated or contains an invalid value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -31,56 +31,56 @@ pub(super) fn put_vector(out: &mut Vec<u8>, vector: &VersionVector) {
 
 /// A bounds-checked decoder that reads values from a buffer in sequence.
 pub(super) struct Reader {
-    rest: Bytes,
+    remaining: Bytes,
 }
 
 impl Reader {
     pub(super) fn new(bytes: Bytes) -> Self {
-        Self { rest: bytes }
+        Self { remaining: bytes }
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.rest.is_empty()
+        self.remaining.is_empty()
     }
 
-    pub(super) fn byte(&mut self) -> Result<u8, Malformed> {
-        let byte = *self.rest.first().ok_or(Malformed)?;
-        drop(self.rest.split_to(1));
+    pub(super) fn read_byte(&mut self) -> Result<u8, Malformed> {
+        let byte = *self.remaining.first().ok_or(Malformed)?;
+        drop(self.remaining.split_to(1));
         Ok(byte)
     }
 
-    pub(super) fn number(&mut self) -> Result<u64, Malformed> {
-        let mut rest = &self.rest[..];
-        let number = varint::take(&mut rest).map_err(|_| Malformed)?;
-        let read = self.rest.len() - rest.len();
-        self.rest.advance(read);
+    pub(super) fn read_varint(&mut self) -> Result<u64, Malformed> {
+        let mut rest = &self.remaining[..];
+        let number = varint::read_varint(&mut rest).map_err(|_| Malformed)?;
+        let consumed_bytes = self.remaining.len() - rest.len();
+        self.remaining.advance(consumed_bytes);
         Ok(number)
     }
 
-    pub(super) fn key(&mut self) -> Result<Key, Malformed> {
-        let bytes = self.take(16)?;
+    pub(super) fn read_key(&mut self) -> Result<Key, Malformed> {
+        let bytes = self.read_bytes(16)?;
         Ok(Key(bytes.as_ref().try_into().map_err(|_| Malformed)?))
     }
 
-    pub(super) fn origin(&mut self) -> Result<Origin, Malformed> {
-        let replica = u16::try_from(self.number()?).map_err(|_| Malformed)?;
-        let incarnation = u32::try_from(self.number()?).map_err(|_| Malformed)?;
+    pub(super) fn read_origin(&mut self) -> Result<Origin, Malformed> {
+        let replica = u16::try_from(self.read_varint()?).map_err(|_| Malformed)?;
+        let incarnation = u32::try_from(self.read_varint()?).map_err(|_| Malformed)?;
         Ok(Origin { replica: ReplicaId(replica), incarnation })
     }
 
-    pub(super) fn vector(&mut self) -> Result<VersionVector, Malformed> {
+    pub(super) fn read_version_vector(&mut self) -> Result<VersionVector, Malformed> {
         let mut vector = VersionVector::new();
-        for _ in 0..self.number()? {
-            let origin = self.origin()?;
-            vector.dots.insert(origin, self.number()?);
+        for _ in 0..self.read_varint()? {
+            let origin = self.read_origin()?;
+            vector.dots.insert(origin, self.read_varint()?);
         }
         Ok(vector)
     }
 
-    fn take(&mut self, length: usize) -> Result<Bytes, Malformed> {
-        if length > self.rest.len() {
+    fn read_bytes(&mut self, length: usize) -> Result<Bytes, Malformed> {
+        if length > self.remaining.len() {
             return Err(Malformed);
         }
-        Ok(self.rest.split_to(length))
+        Ok(self.remaining.split_to(length))
     }
 }

@@ -161,7 +161,7 @@ impl EngineConfig {
     /// Returns [`StepError::InvalidArgument`](super::StepError::InvalidArgument) with the name of the setting
     /// and its allowed range.
     pub fn validate(&self) -> Result<(), EngineError> {
-        let invalid = |field: &'static str, allowed: &str| Err(EngineError::invalid(field, allowed));
+        let invalid = |field: &'static str, allowed: &str| Err(EngineError::invalid_argument(field, allowed));
         if let Err(error) = self.limits.validate() {
             return invalid("session limits:", &error.to_string());
         }

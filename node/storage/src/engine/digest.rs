@@ -17,12 +17,12 @@ pub struct PartitionDigest {
 impl PartitionDigest {
     /// Adds a record that the digest does not include yet.
     pub(super) fn add(&mut self, key: &Key, state: &[u8]) {
-        self.add_hash(hash(key, state));
+        self.add_hash(hash_record(key, state));
     }
 
     /// Removes a record from the digest. `state` must be exactly the state that was added.
     pub(super) fn remove(&mut self, key: &Key, state: &[u8]) {
-        self.remove_hash(hash(key, state));
+        self.remove_hash(hash_record(key, state));
     }
 
     /// Adds a record to the digest, given the result of [`hash_record`].
@@ -38,7 +38,7 @@ impl PartitionDigest {
     }
 
     /// Computes the digest of `records` from scratch.
-    pub fn of<'a>(records: impl IntoIterator<Item = (&'a Key, &'a [u8])>) -> Self {
+    pub fn from_records<'a>(records: impl IntoIterator<Item = (&'a Key, &'a [u8])>) -> Self {
         let mut digest = Self::default();
         for (key, state) in records {
             digest.add(key, state);
@@ -48,6 +48,14 @@ impl PartitionDigest {
 }
 
 /// Returns a record's contribution to the digest.
-pub(super) fn hash(key: &Key, state: &[u8]) -> u128 {
+pub(super) fn hash_record(key: &Key, state: &[u8]) -> u128 {
     xxh3_128_with_seed(state, xxh3_64(&key.0))
+}
+
+impl PartitionDigest {
+    #[deprecated(note = "renamed to `from_records`")]
+    #[doc(hidden)]
+    pub fn of<'a>(records: impl IntoIterator<Item = (&'a Key, &'a [u8])>) -> Self {
+        Self::from_records(records)
+    }
 }

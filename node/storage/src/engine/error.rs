@@ -30,7 +30,7 @@ pub enum EngineError {
 
 impl EngineError {
     /// Creates the error for an argument or setting that is out of range.
-    pub(super) fn invalid(field: &'static str, detail: impl Into<String>) -> Self {
+    pub(super) fn invalid_argument(field: &'static str, detail: impl Into<String>) -> Self {
         Self::Refused(StepError::InvalidArgument { field, detail: detail.into() })
     }
 
@@ -42,4 +42,8 @@ impl EngineError {
 /// The error returned when this replica has not yet received all writes in a causal token.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("this replica has not yet received the writes in the causal token")]
-pub struct NotYet;
+pub struct CausalTokenPending;
+
+// Deprecated. A type alias cannot stand in for a trait or a constructor.
+#[doc(hidden)]
+pub use self::CausalTokenPending as NotYet;

@@ -8,7 +8,7 @@ use crate::store::StoreError;
 impl From<EngineError> for Failure {
     fn from(error: EngineError) -> Self {
         match error {
-            EngineError::Refused(refused) => refused.into(),
+            EngineError::Refused(rejection) => rejection.into(),
             EngineError::Store(error) => error.into(),
             EngineError::NotReady { detail } => {
                 Self::new(Reason::NotReady, format!("this node is not accepting writes: {detail}"))

@@ -24,15 +24,15 @@ mod cleanup;
 mod clock;
 mod codec;
 mod config;
-mod currency;
 mod digest;
 mod disk;
 mod error;
 mod failures;
 mod feeds;
+mod freshness;
 mod log;
+mod namespace_usage;
 mod partition;
-mod population;
 mod read;
 mod remote;
 mod shared;
@@ -46,25 +46,37 @@ mod write;
 
 use std::sync::Arc;
 
-pub use checkpoint::rollback::{DiskMark, Rollback};
+pub use checkpoint::rollback::{DiskWatermark, RollbackAction};
 pub use clock::{ClockError, ClockState, ClockVerdict};
 pub use config::EngineConfig;
 pub use digest::PartitionDigest;
-pub use error::{EngineError, NotYet};
-pub use feeds::{Beyond, CommitFeed, KeyFeed};
-pub use log::{LogEntry, LogPlace};
-pub use population::Tally;
-pub use read::PREFETCH_CALLS;
+pub use error::{CausalTokenPending, EngineError};
+pub use feeds::{CommitFeed, KeyFeed, UnreadEntries};
+pub use log::{LogEntry, LogPosition};
+pub use namespace_usage::NamespaceUsage;
+pub use read::PREFETCH_BATCH_SIZE;
 pub use read::{LogPage, LogRange, Record};
-pub use remote::{Applied, Covered, Gap, Refused};
+pub use remote::{AppliedEntries, Gap, RejectedEntry, WriteCoverage};
 pub use sojourn_model::command::{
-    Changes, Command, Create, Expectation, KeyAction, KeyBirth, KeyWrite, Reply, Rotate, SetChange,
-    Succession, TtlChange, Update,
+    Changes, Command, Create, Expectation, GenerationCause, KeyAction, KeyWrite, NewGeneration, Reply,
+    Rotate, SetChange, TtlChange, Update,
 };
-pub use sojourn_model::step::{Step, StepContext, StepError, step};
+pub use sojourn_model::step::{StepContext, StepError, StepOutput, step};
 pub use stats::EngineStats;
-pub use write::Logged;
+pub use write::LoggedWrite;
 pub use write::{Committed, Durability, ExecuteOptions};
+
+// Former names of the items above.
+#[allow(deprecated, reason = "released paths keep working")]
+#[doc(hidden)]
+pub use {
+    self::error::NotYet,
+    self::feeds::Beyond,
+    self::log::LogPlace,
+    self::namespace_usage::Tally,
+    self::remote::{Applied, Covered, Refused},
+    sojourn_model::step::Step,
+};
 
 use sojourn_model::session::{Key, Partition};
 
@@ -78,7 +90,7 @@ pub struct Engine {
 
 impl Drop for Engine {
     fn drop(&mut self) {
-        self.shared.stop.cancel();
+        self.shared.stop_token.cancel();
     }
 }
 
@@ -86,15 +98,15 @@ impl Engine {
     /// Returns an estimate of the number and size of a namespace's sessions on this node. After startup, the
     /// estimate is incomplete until every partition has been swept once.
     #[must_use]
-    pub fn tally_of(&self, namespace: &str) -> Tally {
-        self.shared.population.lock().of(namespace)
+    pub fn namespace_usage(&self, namespace: &str) -> NamespaceUsage {
+        self.shared.usage_tracker.lock().usage(namespace)
     }
 
     /// Returns the namespaces in which [`Self::namespace_usage`] has counted sessions. A namespace whose
     /// sessions were recently created on other nodes may be missing.
     #[must_use]
     pub fn namespaces(&self) -> Vec<String> {
-        self.shared.population.lock().namespaces()
+        self.shared.usage_tracker.lock().namespaces()
     }
 
     /// Returns the partition that `key` belongs to.
@@ -112,5 +124,13 @@ impl Engine {
     /// Returns the filter that lets most requests skip reading records from the global partition.
     pub fn global_filter(&self) -> &partition::GlobalFilter {
         &self.shared.global_filter
+    }
+}
+
+impl Engine {
+    #[deprecated(note = "renamed to `namespace_usage`")]
+    #[doc(hidden)]
+    pub fn tally_of(&self, namespace: &str) -> NamespaceUsage {
+        self.namespace_usage(namespace)
     }
 }

@@ -10,38 +10,38 @@ use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
 use super::EngineConfig;
-use super::checkpoint::rollback::Opened;
+use super::checkpoint::rollback::RollbackDetector;
 use super::clock::ClockGuard;
-use super::currency::CurrentUntil;
-use super::disk::load::Reads;
+use super::disk::load::ReadQueue;
 use super::error::EngineError;
 use super::feeds::commits::CommitRing;
-use super::feeds::ended_cache::EndedCache;
-use super::feeds::keys::KeyQueue;
+use super::feeds::ended_cache::EndedSessionCache;
+use super::feeds::key_feed::KeyQueue;
+use super::freshness::FreshnessDeadline;
 use super::log::Log;
+use super::namespace_usage::UsageTracker;
 use super::partition::{GlobalFilter, PartitionState};
-use super::population::Population;
-use super::remote::deferred::Deferred;
+use super::remote::deferred::DeferredWrites;
 use super::stats::Counters;
 use super::write::throttle::Throttle;
 use crate::store::Store;
 
 /// A partition's state behind its mutex, with a notifier for the tasks that wait on the partition.
-pub(super) struct Cell {
+pub(super) struct PartitionCell {
     pub(super) state: Mutex<PartitionState>,
     /// Notified when the version vector advances, or when a released partition has been cleared and can be
     /// stored again.
-    pub(super) advanced: Notify,
+    pub(super) vector_advanced: Notify,
 }
 
 /// The engine's state, which request handlers and background workers share.
 pub(super) struct Shared {
     pub(super) store: Arc<dyn Store>,
     pub(super) config: EngineConfig,
-    pub(super) decode: DecodeLimits,
+    pub(super) decode_limits: DecodeLimits,
     pub(super) env: Environment,
     /// The partitions, indexed by number. The last one is the global partition.
-    pub(super) cells: Vec<Cell>,
+    pub(super) partition_cells: Vec<PartitionCell>,
     pub(super) global_filter: Arc<GlobalFilter>,
     pub(super) log: Log,
     pub(super) commits: Arc<CommitRing>,
@@ -50,75 +50,79 @@ pub(super) struct Shared {
     /// The keys of sessions that appear to be idle. Replication checks their last use with the other
     /// replicas.
     pub(super) idle_keys: Arc<KeyQueue>,
-    pub(super) ended_cache: EndedCache,
+    pub(super) ended_cache: EndedSessionCache,
     /// The number of times that a version vector has advanced without a log entry.
-    pub(super) jumps: AtomicU64,
-    pub(super) deferred: Mutex<Deferred>,
-    pub(super) deferred_added: Notify,
-    pub(super) clock: Mutex<Hlc>,
+    pub(super) unlogged_advance_count: AtomicU64,
+    pub(super) deferred_writes: Mutex<DeferredWrites>,
+    pub(super) deferred_write_added: Notify,
+    pub(super) hlc: Mutex<Hlc>,
     /// The latest wall clock time that was found on disk at startup, in milliseconds since the Unix epoch.
-    pub(super) earlier_wall_ms: u64,
+    pub(super) previous_run_wall_ms: u64,
     pub(super) clock_guard: ClockGuard,
     pub(super) incarnation: u32,
     /// This node's replica ID, or 0 until the ID is known.
-    pub(super) replica: AtomicU16,
+    pub(super) replica_id: AtomicU16,
     /// The memory used by cached records, in bytes.
     pub(super) cache_bytes: AtomicUsize,
     /// The memory used by records that are waiting for a checkpoint, in bytes.
     pub(super) dirty_bytes: AtomicUsize,
     /// The index of the next partition to evict records from, modulo the number of partitions.
-    pub(super) eviction_hand: AtomicUsize,
-    pub(super) reads: Mutex<Reads>,
+    pub(super) eviction_cursor: AtomicUsize,
+    pub(super) read_queue: Mutex<ReadQueue>,
     pub(super) counters: Counters,
     pub(super) throttle: Throttle,
-    pub(super) current_until: CurrentUntil,
-    pub(super) opened: Opened,
-    pub(super) population: Mutex<Population>,
-    pub(super) checkpoint_wanted: Notify,
+    pub(super) freshness_deadline: FreshnessDeadline,
+    pub(super) rollback_detector: RollbackDetector,
+    pub(super) usage_tracker: Mutex<UsageTracker>,
+    pub(super) checkpoint_requested: Notify,
     /// Notified when a checkpoint writes a partition, syncs or fails, and at shutdown.
-    pub(super) checkpointed: Notify,
+    pub(super) checkpoint_progress: Notify,
     /// Held during a checkpoint, and by any operation that must not run concurrently with a checkpoint.
-    pub(super) checkpoint_gate: tokio::sync::Mutex<()>,
-    pub(super) stop: CancellationToken,
+    pub(super) checkpoint_lock: tokio::sync::Mutex<()>,
+    pub(super) stop_token: CancellationToken,
 }
 
 impl Shared {
-    pub(super) fn cell(&self, partition: Partition) -> Option<&Cell> {
-        self.cells.get(usize::from(partition.0))
+    pub(super) fn partition_cell(&self, partition: Partition) -> Option<&PartitionCell> {
+        self.partition_cells.get(usize::from(partition.0))
     }
 
-    pub(super) fn cell_of(&self, key: &Key) -> Result<(Partition, &Cell), EngineError> {
+    pub(super) fn cell_for_key(&self, key: &Key) -> Result<(Partition, &PartitionCell), EngineError> {
         let partition = key.partition(self.config.partition_count);
-        let cell = self.cell(partition).ok_or_else(|| no_partition(partition))?;
+        let cell = self.partition_cell(partition).ok_or_else(|| unknown_partition_error(partition))?;
         Ok((partition, cell))
     }
 
     /// Runs `operation` while holding the partition's lock, and then updates the engine's totals of cached
     /// and dirty bytes.
-    pub(super) fn with<T>(&self, cell: &Cell, act: impl FnOnce(&mut PartitionState) -> T) -> T {
+    pub(super) fn with_partition<T>(
+        &self,
+        cell: &PartitionCell,
+        operation: impl FnOnce(&mut PartitionState) -> T,
+    ) -> T {
         let mut state = cell.state.lock();
-        let before = state.bytes();
-        let result = act(&mut state);
-        let after = state.bytes();
+        let before = state.cached_and_dirty_bytes();
+        let result = operation(&mut state);
+        let after = state.cached_and_dirty_bytes();
         drop(state);
         if after == before {
             return result;
         }
-        account(&self.cache_bytes, before.0, after.0);
-        let (dirty_before, dirty_after) = account(&self.dirty_bytes, before.1, after.1);
+        adjust_total(&self.cache_bytes, before.0, after.0);
+        let (dirty_before, dirty_after) = adjust_total(&self.dirty_bytes, before.1, after.1);
         // Request a checkpoint just before writers would have to wait for one. An earlier checkpoint would
         // repeatedly rewrite large sessions that change often. Only the write that crosses the threshold
         // makes the request.
-        let much = self.config.dirty_bytes_max() / 16 * 15;
-        if dirty_before < much && dirty_after >= much {
-            self.checkpoint_wanted.notify_one();
+        let checkpoint_threshold = self.config.dirty_bytes_max() / 16 * 15;
+        if dirty_before < checkpoint_threshold && dirty_after >= checkpoint_threshold {
+            self.checkpoint_requested.notify_one();
         }
         result
     }
 }
 
 /// Adjusts `total` by the difference between `after` and `before`. Returns the old and the new total.
-fn account(total: &AtomicUsize, before: usize, after: usize) -> (usize, usize) {
+fn adjust_total(total: &AtomicUsize, before: usize, after: usize) -> (usize, usize) {
     if after >= before {
         let total_before = total.fetch_add(after - before, Ordering::Relaxed);
         (total_before, total_before + (after - before))
@@ -128,6 +132,6 @@ fn account(total: &AtomicUsize, before: usize, after: usize) -> (usize, usize) {
     }
 }
 
-pub(super) fn no_partition(partition: Partition) -> EngineError {
-    EngineError::invalid("partition", format!("{} does not exist", partition.0))
+pub(super) fn unknown_partition_error(partition: Partition) -> EngineError {
+    EngineError::invalid_argument("partition", format!("{} does not exist", partition.0))
 }

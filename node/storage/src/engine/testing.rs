@@ -14,7 +14,7 @@ use sojourn_base::env::{Clock, Environment, SharedRng, Spawn, TcpNetwork, TokioS
 use sojourn_model::session::{Origin, ReplicaId, Session, Value, ValueKind, VersionVector};
 
 use super::*;
-use crate::store::{Crash, SealedStore, SimDisk, Store};
+use crate::store::{Crash, EncryptedStore, SimDisk, Store};
 
 pub const START_MS: u64 = 1_800_000_000_000;
 
@@ -31,9 +31,9 @@ impl Clock for TestClock {
 }
 
 /// A spawner that runs disk work inline, so that no I/O is in flight at a simulated crash.
-pub struct TestSpawn;
+pub struct InlineSpawn;
 
-impl Spawn for TestSpawn {
+impl Spawn for InlineSpawn {
     fn spawn(&self, name: &'static str, task: Pin<Box<dyn Future<Output = ()> + Send>>) {
         TokioSpawn.spawn(name, task);
     }
@@ -45,16 +45,16 @@ impl Spawn for TestSpawn {
 
 /// A spawner that queues disk work until the test calls `run_queued`.
 #[derive(Default)]
-pub struct HeldSpawn(pub Mutex<Vec<Box<dyn FnOnce() + Send>>>);
+pub struct QueuedSpawn(pub Mutex<Vec<Box<dyn FnOnce() + Send>>>);
 
-impl HeldSpawn {
-    pub fn release(&self) {
-        let held = std::mem::take(&mut *self.0.lock());
-        held.into_iter().for_each(|work| work());
+impl QueuedSpawn {
+    pub fn run_queued(&self) {
+        let queued = std::mem::take(&mut *self.0.lock());
+        queued.into_iter().for_each(|work| work());
     }
 }
 
-impl Spawn for HeldSpawn {
+impl Spawn for QueuedSpawn {
     fn spawn(&self, name: &'static str, task: Pin<Box<dyn Future<Output = ()> + Send>>) {
         TokioSpawn.spawn(name, task);
     }
@@ -64,38 +64,45 @@ impl Spawn for HeldSpawn {
     }
 }
 
-pub struct Node {
+pub struct TestNode {
     pub disk: SimDisk,
     pub clock: Arc<TestClock>,
-    pub replica: u16,
+    pub replica_id: u16,
     pub config: EngineConfig,
 }
 
-impl Node {
-    pub fn new(replica: u16) -> Self {
+impl TestNode {
+    pub fn new(replica_id: u16) -> Self {
         let config = EngineConfig {
             partition_count: 2,
             block_bytes_max: 1_024,
             base_bytes_min: 100,
             ..EngineConfig::default()
         };
-        Self { disk: SimDisk::new(), clock: Arc::new(TestClock(AtomicU64::new(START_MS))), replica, config }
+        Self {
+            disk: SimDisk::new(),
+            clock: Arc::new(TestClock(AtomicU64::new(START_MS))),
+            replica_id,
+            config,
+        }
     }
 
     pub fn open(&self) -> Arc<Engine> {
-        self.open_on(Arc::new(self.disk.open()))
+        self.open_with_store(Arc::new(self.disk.open()))
     }
 
-    pub fn open_sealed(&self) -> Arc<Engine> {
+    pub fn open_encrypted(&self) -> Arc<Engine> {
         let rng = SharedRng::from_seed(1);
-        self.open_on(Arc::new(SealedStore::open(Arc::new(self.disk.open()), &[7; 32], &rng).unwrap()))
+        self.open_with_store(Arc::new(
+            EncryptedStore::open(Arc::new(self.disk.open()), &[7; 32], &rng).unwrap(),
+        ))
     }
 
-    pub fn open_on(&self, store: Arc<dyn Store>) -> Arc<Engine> {
-        self.open_with(store, Arc::new(TestSpawn))
+    pub fn open_with_store(&self, store: Arc<dyn Store>) -> Arc<Engine> {
+        self.open_with_store_and_spawner(store, Arc::new(InlineSpawn))
     }
 
-    pub fn open_with(&self, store: Arc<dyn Store>, spawn: Arc<dyn Spawn>) -> Arc<Engine> {
+    pub fn open_with_store_and_spawner(&self, store: Arc<dyn Store>, spawn: Arc<dyn Spawn>) -> Arc<Engine> {
         let env = Environment {
             clock: self.clock.clone(),
             rng: SharedRng::from_seed(1),
@@ -103,24 +110,24 @@ impl Node {
             spawn,
         };
         let engine = Engine::open(store, self.config.clone(), env).unwrap();
-        engine.set_replica(ReplicaId(self.replica));
+        engine.set_replica(ReplicaId(self.replica_id));
         engine.start();
         engine
     }
 
-    pub fn crash(&self, engine: Arc<Engine>) -> Arc<Engine> {
+    pub fn crash_and_reopen(&self, engine: Arc<Engine>) -> Arc<Engine> {
         drop(engine);
         self.disk.crash(Crash::Clean);
         self.open()
     }
 }
 
-pub fn pass(node: &Node, ms: u64) {
+pub fn advance_clock(node: &TestNode, ms: u64) {
     node.clock.0.fetch_add(ms, Ordering::Relaxed);
 }
 
 /// Marks the engine's clock as trusted, so that the engine may delete expired records.
-pub fn agree(engine: &Engine) {
+pub fn trust_clock(engine: &Engine) {
     engine.set_clock(ClockVerdict { state: ClockState::Alone, ..ClockVerdict::default() });
 }
 
@@ -128,7 +135,7 @@ pub fn key(number: u8) -> Key {
     Key([number; 16])
 }
 
-pub fn create() -> Command {
+pub fn create_command() -> Command {
     Command::Create(Create {
         namespace: "web".into(),
         idle_timeout_ms: 1_800_000,
@@ -137,62 +144,62 @@ pub fn create() -> Command {
     })
 }
 
-pub fn set(name: &str, value: &str) -> Command {
+pub fn set_attribute(name: &str, value: &str) -> Command {
     let value = Value { kind: ValueKind::Text, bytes: Bytes::copy_from_slice(value.as_bytes()) };
     let changes = Changes { set_attributes: vec![(name.into(), value)], ..Changes::default() };
     Command::Update(Update { changes, ..Update::default() })
 }
 
-pub fn revoke() -> Command {
+pub fn revoke_command() -> Command {
     Command::Revoke { reason: "logout".into() }
 }
 
-pub fn count(amount: i64) -> Command {
+pub fn add_to_counter(amount: i64) -> Command {
     let changes = Changes { add_counters: vec![("n".into(), amount)], ..Changes::default() };
     Command::Update(Update { changes, ..Update::default() })
 }
 
-pub fn synced() -> ExecuteOptions {
+pub fn synced_options() -> ExecuteOptions {
     ExecuteOptions { durability: Durability::Synced, ..ExecuteOptions::default() }
 }
 
 /// Returns the coverage for individual records that contain exactly the writes in `vector`.
-pub fn exactly(vector: VersionVector) -> Covered {
-    Covered::EachRecord { whole: vector.clone(), seen: vector }
+pub fn record_coverage(vector: VersionVector) -> WriteCoverage {
+    WriteCoverage::EachRecord { whole: vector.clone(), seen: vector }
 }
 
 /// Returns the coverage for a complete partition transfer that contains exactly the writes in `vector`.
-pub fn all_of(vector: VersionVector) -> Covered {
-    Covered::Partition { whole: vector.clone(), seen: vector }
+pub fn partition_coverage(vector: VersionVector) -> WriteCoverage {
+    WriteCoverage::Partition { whole: vector.clone(), seen: vector }
 }
 
 /// Returns a coverage that guarantees no writes, and reports none ahead of the receiver.
-pub fn unknown() -> Covered {
-    Covered::Unknown { seen: VersionVector::new() }
+pub fn unknown_coverage() -> WriteCoverage {
+    WriteCoverage::Unknown { seen: VersionVector::new() }
 }
 
-pub async fn run(engine: &Engine, number: u8, command: Command) -> Result<Committed, EngineError> {
+pub async fn run_command(engine: &Engine, number: u8, command: Command) -> Result<Committed, EngineError> {
     engine.execute(key(number), command, &ExecuteOptions::default()).await
 }
 
-pub async fn attribute(engine: &Engine, number: u8, name: &str) -> Option<Bytes> {
+pub async fn read_attribute(engine: &Engine, number: u8, name: &str) -> Option<Bytes> {
     let record = engine.read(key(number)).await.unwrap()?;
-    let session = Session::decode(&record.state, &engine.shared.decode).unwrap();
+    let session = Session::decode(&record.state, &engine.shared.decode_limits).unwrap();
     session.body()?.attributes.get(name)?.value().map(|value| value.bytes.clone())
 }
 
-pub async fn recomputed(engine: &Engine, partition: Partition) -> PartitionDigest {
+pub async fn recompute_digest(engine: &Engine, partition: Partition) -> PartitionDigest {
     let records = engine.scan(partition, None, 1_000).await.unwrap();
-    PartitionDigest::of(records.iter().map(|(key, state)| (key, state.as_ref())))
+    PartitionDigest::from_records(records.iter().map(|(key, state)| (key, state.as_ref())))
 }
 
-pub async fn all_entries(engine: &Engine) -> Vec<LogEntry> {
+pub async fn all_log_entries(engine: &Engine) -> Vec<LogEntry> {
     let mut entries = Vec::new();
     for partition in [Partition(0), Partition(1)] {
         for origin in engine.vector(partition).dots.keys() {
             let mut seq = 0;
             loop {
-                let page = engine.entries_after(partition, *origin, seq, 2_000).await.unwrap();
+                let page = engine.read_origin_entries(partition, *origin, seq, 2_000).await.unwrap();
                 let Some(last) = page.last() else { break };
                 assert!(page.iter().map(|entry| entry.seq).eq(seq + 1..=last.seq), "a hole");
                 seq = last.seq;
@@ -205,7 +212,7 @@ pub async fn all_entries(engine: &Engine) -> Vec<LogEntry> {
 
 impl Engine {
     /// Reads one page of an origin's log entries. Returns an error if the log no longer has them.
-    pub async fn entries_after(
+    pub async fn read_origin_entries(
         &self,
         partition: Partition,
         origin: Origin,

@@ -8,26 +8,29 @@ use std::time::Duration;
 use sojourn_model::session::Partition;
 
 use super::Engine;
-use super::checkpoint::Pace;
+use super::checkpoint::CheckpointPacing;
 use super::cleanup::release;
 use super::cleanup::schedule::SweepSchedule;
 use super::error::EngineError;
 use super::shared::Shared;
 
 /// How often deferred writes are checked to see whether they can be applied, in milliseconds.
-const DEFERRED_INTERVAL_MS: u64 = 50;
+const DEFERRED_POLL_INTERVAL_MS: u64 = 50;
 
 impl Engine {
     /// Starts the background workers. Call this once, on the runtime that should run them.
     pub fn start(&self) {
         let shared = &self.shared;
-        shared.spawn("engine log", write_log(Arc::clone(shared)));
-        shared.spawn("engine checkpoint", checkpoints(Arc::clone(shared)));
-        shared.spawn("engine held entries", apply_due(Arc::clone(shared)));
-        shared.spawn("engine removal", sweeps(Arc::clone(shared)));
-        let uncleared = shared.uncleared();
+        shared.spawn_worker("engine log", run_log_writer(Arc::clone(shared)));
+        shared.spawn_worker("engine checkpoint", run_checkpoint_loop(Arc::clone(shared)));
+        shared.spawn_worker("engine held entries", run_deferred_write_loop(Arc::clone(shared)));
+        shared.spawn_worker("engine removal", run_sweep_loop(Arc::clone(shared)));
+        let uncleared = shared.partitions_pending_cleanup();
         if !uncleared.is_empty() {
-            shared.spawn("engine released partitions", release::clear(Arc::clone(shared), uncleared));
+            shared.spawn_worker(
+                "engine released partitions",
+                release::run_release_cleanup(Arc::clone(shared), uncleared),
+            );
         }
     }
 
@@ -49,15 +52,15 @@ impl Engine {
                 "the final checkpoint failed; the log will be replayed at the next startup"
             );
         }
-        shared.log.fail("the storage engine has shut down");
-        shared.stop.cancel();
-        shared.checkpointed.notify_waiters();
+        shared.log.mark_failed("the storage engine has shut down");
+        shared.stop_token.cancel();
+        shared.checkpoint_progress.notify_waiters();
     }
 }
 
 impl Shared {
-    pub(super) fn spawn(&self, name: &'static str, worker: impl Future<Output = ()> + Send + 'static) {
-        let stop = self.stop.clone();
+    pub(super) fn spawn_worker(&self, name: &'static str, worker: impl Future<Output = ()> + Send + 'static) {
+        let stop = self.stop_token.clone();
         self.env.spawn.spawn(
             name,
             Box::pin(async move {
@@ -67,7 +70,7 @@ impl Shared {
     }
 }
 
-async fn write_log(shared: Arc<Shared>) {
+async fn run_log_writer(shared: Arc<Shared>) {
     let interval = Duration::from_millis(shared.config.sync_interval_ms);
     let mut ticks = tokio::time::interval(interval);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -75,19 +78,19 @@ async fn write_log(shared: Arc<Shared>) {
         let is_tick = tokio::select! {
             biased;
             _ = ticks.tick() => true,
-            () = shared.log.woken() => false,
+            () = shared.log.wait_for_work() => false,
         };
-        let Some(work) = shared.log.take_work(is_tick) else { continue };
-        let write = shared.blocking(move |shared| shared.log.write(&*shared.store, &work));
-        match in_time(write, Duration::from_millis(shared.config.disk_timeout_ms)).await {
+        let Some(work) = shared.log.take_write_job(is_tick) else { continue };
+        let write = shared.run_blocking(move |shared| shared.log.run_write_job(&*shared.store, &work));
+        match with_pause_tolerant_timeout(write, Duration::from_millis(shared.config.disk_timeout_ms)).await {
             Some(Ok(())) => {}
             Some(Err(_)) => {
-                shared.log.fail("the log writer was stopped");
+                shared.log.mark_failed("the log writer was stopped");
                 return;
             }
             None => {
                 let timeout_ms = shared.config.disk_timeout_ms;
-                shared.log.fail(&format!("a disk write has not completed after {timeout_ms} ms"));
+                shared.log.mark_failed(&format!("a disk write has not completed after {timeout_ms} ms"));
                 return;
             }
         }
@@ -98,76 +101,76 @@ async fn write_log(shared: Arc<Shared>) {
 ///
 /// The timeout is split into several sleeps. A pause of the whole machine therefore uses up only one of them,
 /// and is not mistaken for a disk failure.
-async fn in_time<T>(work: impl Future<Output = T>, timeout: Duration) -> Option<T> {
-    const PARTS: u32 = 10;
+async fn with_pause_tolerant_timeout<T>(work: impl Future<Output = T>, timeout: Duration) -> Option<T> {
+    const SLEEP_COUNT: u32 = 10;
     tokio::pin!(work);
-    for _ in 0..PARTS {
+    for _ in 0..SLEEP_COUNT {
         tokio::select! {
             biased;
             done = &mut work => return Some(done),
-            () = tokio::time::sleep(timeout / PARTS) => {}
+            () = tokio::time::sleep(timeout / SLEEP_COUNT) => {}
         }
     }
     None
 }
 
-async fn checkpoints(shared: Arc<Shared>) {
+async fn run_checkpoint_loop(shared: Arc<Shared>) {
     let interval = Duration::from_millis(shared.config.checkpoint_interval_ms);
-    let mut pace = Pace::default();
+    let mut pacing = CheckpointPacing::default();
     loop {
         tokio::select! {
             biased;
-            () = shared.checkpoint_wanted.notified() => {}
+            () = shared.checkpoint_requested.notified() => {}
             () = tokio::time::sleep(interval) => {
-                let trimmed = shared.trim_log().await;
+                let trimmed = shared.truncate_log_if_too_large().await;
                 // If trimming failed, run the checkpoint anyway, so that a disk failure takes the error path
                 // below.
-                if trimmed.is_ok() && !shared.is_worth_a_checkpoint(&mut pace) {
+                if trimmed.is_ok() && !shared.should_checkpoint(&mut pacing) {
                     continue;
                 }
             }
         }
-        pace = shared.begins_anew();
+        pacing = shared.new_checkpoint_pacing();
         if let Err(error) = shared.checkpoint().await {
             sojourn_base::error!(%error, "checkpoint failed");
             // Wake the writers that are waiting for this checkpoint, so that they see that the engine is not
             // ready.
-            shared.checkpointed.notify_waiters();
+            shared.checkpoint_progress.notify_waiters();
             return;
         }
         // The checkpoint has unpinned the records that it wrote, so they can now be evicted.
-        shared.evict();
-        shared.recount_digests().await;
+        shared.evict_until_within_limit();
+        shared.rebuild_digests().await;
     }
 }
 
-async fn apply_due(shared: Arc<Shared>) {
+async fn run_deferred_write_loop(shared: Arc<Shared>) {
     loop {
-        if shared.deferred.lock().is_empty() {
-            shared.deferred_added.notified().await;
+        if shared.deferred_writes.lock().is_empty() {
+            shared.deferred_write_added.notified().await;
         }
-        tokio::time::sleep(Duration::from_millis(DEFERRED_INTERVAL_MS)).await;
-        let due = shared.deferred.lock().take_due(shared.env.clock.wall_ms());
-        if due.is_empty() {
+        tokio::time::sleep(Duration::from_millis(DEFERRED_POLL_INTERVAL_MS)).await;
+        let ready_entries = shared.deferred_writes.lock().take_due(shared.env.clock.wall_ms());
+        if ready_entries.is_empty() {
             continue;
         }
-        if let Err(error) = shared.apply(due).await {
+        if let Err(error) = shared.apply_remote_entries(ready_entries).await {
             sojourn_base::warn!(%error, "cannot apply deferred entries; gossip will deliver them again");
         }
     }
 }
 
-async fn sweeps(shared: Arc<Shared>) {
-    let mut schedule = SweepSchedule::new(shared.config.sweep_interval_ms, shared.cells.len());
+async fn run_sweep_loop(shared: Arc<Shared>) {
+    let mut schedule = SweepSchedule::new(shared.config.sweep_interval_ms, shared.partition_cells.len());
     loop {
-        let (number, began_ms) = match schedule.next(shared.env.clock.wall_ms()) {
+        let (partition_index, began_ms) = match schedule.next_due_sweep(shared.env.clock.wall_ms()) {
             Ok(turn) => turn,
             Err(wait) => {
                 tokio::time::sleep(wait).await;
                 continue;
             }
         };
-        let partition = Partition(u16::try_from(number).unwrap_or(u16::MAX));
+        let partition = Partition(u16::try_from(partition_index).unwrap_or(u16::MAX));
         if let Err(error) = shared.sweep(partition, began_ms).await {
             sojourn_base::debug!(%error, partition = partition.0, "cannot sweep a partition");
         }
@@ -179,9 +182,9 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn work_that_never_ends_is_given_up() {
+    async fn work_that_never_completes_times_out() {
         let second = Duration::from_secs(1);
-        assert_eq!(in_time(tokio::time::sleep(second / 2), second).await, Some(()));
-        assert_eq!(in_time(std::future::pending::<()>(), second).await, None);
+        assert_eq!(with_pause_tolerant_timeout(tokio::time::sleep(second / 2), second).await, Some(()));
+        assert_eq!(with_pause_tolerant_timeout(std::future::pending::<()>(), second).await, None);
     }
 }

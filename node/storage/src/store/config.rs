@@ -39,21 +39,21 @@ impl Default for StoreConfig {
 impl StoreConfig {
     /// Checks that all settings are in range. The error names the invalid setting and its allowed range.
     pub fn validate(&self) -> Result<(), StoreError> {
-        let refuse = |detail: String| Err(StoreError::Unusable { detail });
+        let reject = |detail: String| Err(StoreError::Unusable { detail });
         if self.cache_bytes < 1 << 20 {
-            return refuse(format!("store.cache_bytes is {}; allowed: 1048576 or more", self.cache_bytes));
+            return reject(format!("store.cache_bytes is {}; allowed: 1048576 or more", self.cache_bytes));
         }
         if !(self.compaction_ratio_max >= 1.5 && self.compaction_ratio_max.is_finite()) {
-            let is = self.compaction_ratio_max;
-            return refuse(format!("store.compaction_ratio_max is {is}; allowed: 1.5 or more"));
+            let value = self.compaction_ratio_max;
+            return reject(format!("store.compaction_ratio_max is {value}; allowed: 1.5 or more"));
         }
         if !(4 << 10..=64 << 20).contains(&self.compaction_step_bytes) {
-            let is = self.compaction_step_bytes;
-            return refuse(format!("store.compaction_step_bytes is {is}; allowed: 4096 to 67108864"));
+            let value = self.compaction_step_bytes;
+            return reject(format!("store.compaction_step_bytes is {value}; allowed: 4096 to 67108864"));
         }
         if self.compaction_check_interval_ms < 100 {
-            let is = self.compaction_check_interval_ms;
-            return refuse(format!("store.compaction_check_interval_ms is {is}; allowed: 100 or more"));
+            let value = self.compaction_check_interval_ms;
+            return reject(format!("store.compaction_check_interval_ms is {value}; allowed: 100 or more"));
         }
         Ok(())
     }
@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn settings_out_of_range_are_named() {
+    fn validation_error_names_the_invalid_setting() {
         assert!(StoreConfig::default().validate().is_ok());
         let default = StoreConfig::default;
         for (wrong, name) in [
@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn settings_may_be_left_out_but_not_misspelt() {
+    fn accepts_omitted_settings_and_rejects_unknown_ones() {
         let config: StoreConfig = toml::from_str("cache_bytes = 2000000").unwrap();
         assert_eq!(config, StoreConfig { cache_bytes: 2_000_000, ..StoreConfig::default() });
         assert!(toml::from_str::<StoreConfig>("cache_byte = 1").is_err());

@@ -32,7 +32,15 @@ impl StoreError {
     /// Returns whether the disk has failed, so that further writes cannot be trusted. A corrupt value does
     /// not count, because it implies nothing about other values.
     #[must_use]
-    pub fn is_of_disk(&self) -> bool {
+    pub fn is_disk_failure(&self) -> bool {
         !matches!(self, Self::Corrupt { .. })
+    }
+}
+
+impl StoreError {
+    #[deprecated(note = "renamed to `is_disk_failure`")]
+    #[doc(hidden)]
+    pub fn is_of_disk(&self) -> bool {
+        self.is_disk_failure()
     }
 }

@@ -7,8 +7,8 @@ use std::path::Path;
 use super::StoreError;
 
 /// Returns a function that converts an I/O error into a `StoreError` that names the failed `operation`.
-pub(super) fn io(doing: &'static str) -> impl Fn(std::io::Error) -> StoreError {
-    move |error| StoreError::Io { doing, detail: error.to_string() }
+pub(super) fn io_error(operation: &'static str) -> impl Fn(std::io::Error) -> StoreError {
+    move |error| StoreError::Io { doing: operation, detail: error.to_string() }
 }
 
 /// Syncs a directory, so that files created, renamed or deleted in it stay that way after a power loss.
@@ -38,9 +38,9 @@ mod tests {
     use super::*;
 
     /// A writer that accepts a scripted number of bytes per call. A step of 0 returns `Interrupted` instead.
-    struct Slow<Steps>(Vec<u8>, Steps);
+    struct ShortWriter<Steps>(Vec<u8>, Steps);
 
-    impl<Steps: Iterator<Item = usize>> Write for Slow<Steps> {
+    impl<Steps: Iterator<Item = usize>> Write for ShortWriter<Steps> {
         fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
             match self.1.next().unwrap_or(usize::MAX) {
                 0 => Err(ErrorKind::Interrupted.into()),
@@ -55,18 +55,18 @@ mod tests {
 
     proptest! {
         #[test]
-        fn all_parts_are_written_however_little_each_call_takes(
+        fn writes_all_parts_despite_short_writes(
             parts in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..6), 0..6),
             steps in prop::collection::vec(0..4_usize, 0..20),
         ) {
-            let mut out = Slow(Vec::new(), steps.into_iter());
+            let mut out = ShortWriter(Vec::new(), steps.into_iter());
             write_all_vectored(&mut out, &mut Vec::from_iter(parts.iter().map(|part| IoSlice::new(part)))).unwrap();
             prop_assert_eq!(out.0, parts.concat());
         }
     }
 
     #[test]
-    fn a_full_file_is_an_error() {
+    fn full_destination_returns_write_zero() {
         let written = write_all_vectored(&mut [0; 2][..], &mut [IoSlice::new(b"abc")]);
         assert_eq!(written.unwrap_err().kind(), ErrorKind::WriteZero);
     }

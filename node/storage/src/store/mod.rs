@@ -2,12 +2,12 @@
 //! implementations.
 
 mod config;
+mod encryption;
 mod error;
 mod files;
 mod format;
 pub mod keys;
 mod log_files;
-mod sealed;
 mod sim_store;
 mod sled_store;
 
@@ -15,11 +15,16 @@ mod sled_store;
 mod contract;
 
 pub use config::StoreConfig;
+pub use encryption::{DiskKeys, EncryptedStore};
 pub use error::StoreError;
 pub use format::claim_format;
-pub use sealed::{DiskKeys, SealedStore};
 pub use sim_store::{Crash, SimDisk, SimStore};
-pub use sled_store::{Progress, SledStore, StoreUsage, should_compact};
+pub use sled_store::{MaintenanceProgress, SledStore, StoreUsage, should_compact};
+
+// Former names of the items above.
+#[allow(deprecated, reason = "released paths keep working")]
+#[doc(hidden)]
+pub use {self::encryption::SealedStore, self::sled_store::Progress};
 
 /// Identifies one of the store's trees. Each tree is an ordered map from byte keys to byte values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -71,13 +76,13 @@ impl Batch {
     ///
     /// # Errors
     /// Fails if the batch changes both the log and another tree.
-    fn is_of_log(&self) -> Result<bool, StoreError> {
-        let of_log = self.changes.iter().filter(|(tree, ..)| *tree == Tree::Log).count();
-        if of_log > 0 && of_log < self.changes.len() {
+    fn is_log_batch(&self) -> Result<bool, StoreError> {
+        let log_changes = self.changes.iter().filter(|(tree, ..)| *tree == Tree::Log).count();
+        if log_changes > 0 && log_changes < self.changes.len() {
             let detail = "a batch writes to both the log and another tree".to_owned();
             return Err(StoreError::Unusable { detail });
         }
-        Ok(of_log > 0)
+        Ok(log_changes > 0)
     }
 }
 

@@ -11,19 +11,19 @@ use rand::{Rng, SeedableRng};
 
 use super::{Batch, Change, Entry, Store, StoreError, Tree};
 
-type Contents = BTreeMap<(Tree, Vec<u8>), Vec<u8>>;
+type DiskContents = BTreeMap<(Tree, Vec<u8>), Vec<u8>>;
 
 /// The disk of a simulated node. It survives the node's crashes, and tests use it to inject faults. Clones
 /// refer to the same disk.
 #[derive(Clone, Default)]
 pub struct SimDisk {
-    state: Arc<Mutex<State>>,
+    state: Arc<Mutex<DiskState>>,
 }
 
 /// An open handle to a [`SimDisk`]. It becomes invalid when the disk crashes or is opened again.
 pub struct SimStore {
     disk: SimDisk,
-    opening: u64,
+    open_epoch: u64,
 }
 
 /// The kind of a simulated crash, which determines how much unsynced data survives.
@@ -40,24 +40,24 @@ pub enum Crash {
 }
 
 #[derive(Default)]
-struct State {
+struct DiskState {
     /// The data that reads see, including unsynced changes.
-    live: Contents,
-    durable: Contents,
-    unsynced: Vec<Batch>,
+    live: DiskContents,
+    durable: DiskContents,
+    unsynced_batches: Vec<Batch>,
     /// The unsynced changes to the log, which is synced separately from the other trees.
     unsynced_log: Vec<Change>,
     /// A counter that every open and crash increments, which invalidates older handles.
-    opening: u64,
-    failed: Option<StoreError>,
-    faults: Faults,
+    open_epoch: u64,
+    sync_error: Option<StoreError>,
+    faults: InjectedFaults,
 }
 
 #[derive(Default)]
-struct Faults {
+struct InjectedFaults {
     fail_next_sync: bool,
     reads_and_writes_fail: bool,
-    bytes_max: Option<u64>,
+    capacity_bytes: Option<u64>,
 }
 
 impl SimDisk {
@@ -71,28 +71,29 @@ impl SimDisk {
     #[must_use]
     pub fn open(&self) -> SimStore {
         let mut state = self.state.lock();
-        state.opening += 1;
-        state.failed = None;
-        SimStore { disk: self.clone(), opening: state.opening }
+        state.open_epoch += 1;
+        state.sync_error = None;
+        SimStore { disk: self.clone(), open_epoch: state.open_epoch }
     }
 
     /// Simulates a power loss. Unsynced batches and log changes are lost, newest first, and a batch is never
     /// partly kept.
     pub fn crash(&self, crash: Crash) {
         let mut state = self.state.lock();
-        let (unsynced, log) = (std::mem::take(&mut state.unsynced), std::mem::take(&mut state.unsynced_log));
-        let (kept, kept_of_log) = match crash {
+        let unsynced = std::mem::take(&mut state.unsynced_batches);
+        let log = std::mem::take(&mut state.unsynced_log);
+        let (surviving_batches, surviving_log_changes) = match crash {
             Crash::Clean => (0, 0),
             Crash::Torn { seed } => {
                 let mut rng = StdRng::seed_from_u64(seed);
                 (rng.random_range(0..=unsynced.len()), rng.random_range(0..=log.len()))
             }
         };
-        let changes = unsynced.into_iter().take(kept).flat_map(|batch| batch.changes);
-        put_all(&mut state.durable, changes.chain(log.into_iter().take(kept_of_log)));
+        let changes = unsynced.into_iter().take(surviving_batches).flat_map(|batch| batch.changes);
+        apply_changes(&mut state.durable, changes.chain(log.into_iter().take(surviving_log_changes)));
         state.live = state.durable.clone();
         state.faults.fail_next_sync = false;
-        state.opening += 1;
+        state.open_epoch += 1;
     }
 
     /// Makes the next sync fail, along with all later writes and syncs until the disk is reopened. A crash
@@ -109,16 +110,16 @@ impl SimDisk {
     /// Sets the disk's capacity in bytes. Batches that would exceed it are rejected. `None` removes the
     /// limit.
     pub fn set_bytes_max(&self, bytes_max: Option<u64>) {
-        self.state.lock().faults.bytes_max = bytes_max;
+        self.state.lock().faults.capacity_bytes = bytes_max;
     }
 
     /// Flips one bit of a stored value. The index `bit` wraps around at the value's length. Returns false if
     /// the value is missing or empty.
     pub fn flip_bit(&self, tree: Tree, key: &[u8], bit: usize) -> bool {
         let mut state = self.state.lock();
-        let at = (tree, key.to_vec());
-        let flipped = flip(&mut state.live, &at, bit);
-        flip(&mut state.durable, &at, bit) || flipped
+        let location = (tree, key.to_vec());
+        let flipped = flip_stored_bit(&mut state.live, &location, bit);
+        flip_stored_bit(&mut state.durable, &location, bit) || flipped
     }
 
     /// Returns an independent copy of the disk's current contents, like a disk snapshot. All data in the copy
@@ -126,7 +127,7 @@ impl SimDisk {
     #[must_use]
     pub fn copy(&self) -> Self {
         let live = self.state.lock().live.clone();
-        let state = State { durable: live.clone(), live, ..State::default() };
+        let state = DiskState { durable: live.clone(), live, ..DiskState::default() };
         Self { state: Arc::new(Mutex::new(state)) }
     }
 
@@ -134,11 +135,11 @@ impl SimDisk {
     #[must_use]
     pub fn copy_with(&self, tree: Tree, other: &Self) -> Self {
         let copy = self.copy();
-        let theirs = other.state.lock().live.clone();
+        let other_contents = other.state.lock().live.clone();
         {
             let mut state = copy.state.lock();
-            state.live.retain(|(of, _), _| *of != tree);
-            state.live.extend(theirs.into_iter().filter(|((of, _), _)| *of == tree));
+            state.live.retain(|(entry_tree, _), _| *entry_tree != tree);
+            state.live.extend(other_contents.into_iter().filter(|((entry_tree, _), _)| *entry_tree == tree));
             state.durable = state.live.clone();
         }
         copy
@@ -148,37 +149,38 @@ impl SimDisk {
     #[must_use]
     pub fn keys(&self, tree: Tree) -> Vec<Vec<u8>> {
         let state = self.state.lock();
-        let of_tree = state.live.range((tree, Vec::new())..).take_while(|((of, _), _)| *of == tree);
-        of_tree.map(|((_, key), _)| key.clone()).collect()
+        let tree_entries =
+            state.live.range((tree, Vec::new())..).take_while(|((entry_tree, _), _)| *entry_tree == tree);
+        tree_entries.map(|((_, key), _)| key.clone()).collect()
     }
 
     /// Returns the total size of the disk's keys and values, in bytes.
     #[must_use]
     pub fn bytes(&self) -> u64 {
-        bytes(&self.state.lock().live)
+        total_bytes(&self.state.lock().live)
     }
 
     /// Returns the number of unsynced batches plus unsynced log changes, all of which a crash could lose.
     #[must_use]
     pub fn unsynced_batches(&self) -> usize {
         let state = self.state.lock();
-        state.unsynced.len() + state.unsynced_log.len()
+        state.unsynced_batches.len() + state.unsynced_log.len()
     }
 }
 
 impl SimStore {
     /// Runs `use_disk` on the disk's state, unless this handle is stale or an I/O fault is injected.
-    fn with<T>(
+    fn with_disk<T>(
         &self,
-        doing: &'static str,
-        use_disk: impl FnOnce(&mut State) -> Result<T, StoreError>,
+        operation: &'static str,
+        use_disk: impl FnOnce(&mut DiskState) -> Result<T, StoreError>,
     ) -> Result<T, StoreError> {
         let mut state = self.disk.state.lock();
-        if state.opening != self.opening {
-            return Err(refused(doing, "the simulated disk was detached"));
+        if state.open_epoch != self.open_epoch {
+            return Err(simulated_io_error(operation, "the simulated disk was detached"));
         }
         if state.faults.reads_and_writes_fail {
-            return Err(refused(doing, "simulated I/O error"));
+            return Err(simulated_io_error(operation, "simulated I/O error"));
         }
         use_disk(&mut state)
     }
@@ -186,19 +188,19 @@ impl SimStore {
 
 impl Store for SimStore {
     fn get(&self, tree: Tree, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
-        self.with("reading", |state| Ok(state.live.get(&(tree, key.to_vec())).cloned()))
+        self.with_disk("reading", |state| Ok(state.live.get(&(tree, key.to_vec())).cloned()))
     }
 
     fn apply(&self, batch: Batch) -> Result<(), StoreError> {
-        self.with("writing", |state| {
+        self.with_disk("writing", |state| {
             state.check_not_failed()?;
-            let is_of_log = batch.is_of_log()?;
+            let is_log_batch = batch.is_log_batch()?;
             state.check_space(&batch)?;
-            put_all(&mut state.live, batch.changes.iter().cloned());
-            if is_of_log {
+            apply_changes(&mut state.live, batch.changes.iter().cloned());
+            if is_log_batch {
                 state.unsynced_log.extend(batch.changes);
             } else {
-                state.unsynced.push(batch);
+                state.unsynced_batches.push(batch);
             }
             Ok(())
         })
@@ -209,7 +211,7 @@ impl Store for SimStore {
             return Ok(Vec::new());
         }
         let range = (tree, from.to_vec())..(tree, to.to_vec());
-        self.with("scanning", |state| {
+        self.with_disk("scanning", |state| {
             let entries = state.live.range(range).take(items_max);
             Ok(entries.map(|((_, key), value)| (key.clone(), value.clone())).collect())
         })
@@ -220,51 +222,51 @@ impl Store for SimStore {
         if to.is_empty() {
             return Ok(None);
         }
-        self.with("scanning", |state| {
+        self.with_disk("scanning", |state| {
             let last = state.live.range(range).next_back();
             Ok(last.map(|((_, key), value)| (key.clone(), value.clone())))
         })
     }
 
     fn sync(&self) -> Result<(), StoreError> {
-        self.with("syncing", |state| {
+        self.with_disk("syncing", |state| {
             state.check_sync()?;
-            let unsynced = std::mem::take(&mut state.unsynced);
-            put_all(&mut state.durable, unsynced.into_iter().flat_map(|batch| batch.changes));
+            let unsynced = std::mem::take(&mut state.unsynced_batches);
+            apply_changes(&mut state.durable, unsynced.into_iter().flat_map(|batch| batch.changes));
             Ok(())
         })
     }
 
     fn sync_log(&self) -> Result<(), StoreError> {
-        self.with("syncing", |state| {
+        self.with_disk("syncing", |state| {
             state.check_sync()?;
-            put_all(&mut state.durable, std::mem::take(&mut state.unsynced_log));
+            apply_changes(&mut state.durable, std::mem::take(&mut state.unsynced_log));
             Ok(())
         })
     }
 
     fn disk_bytes(&self) -> Result<u64, StoreError> {
-        self.with("measuring", |state| Ok(bytes(&state.live)))
+        self.with_disk("measuring", |state| Ok(total_bytes(&state.live)))
     }
 }
 
-impl State {
+impl DiskState {
     fn check_not_failed(&self) -> Result<(), StoreError> {
-        self.failed.clone().map_or(Ok(()), Err)
+        self.sync_error.clone().map_or(Ok(()), Err)
     }
 
     fn check_sync(&mut self) -> Result<(), StoreError> {
         self.check_not_failed()?;
         if std::mem::take(&mut self.faults.fail_next_sync) {
-            let error = refused("syncing", "simulated sync failure");
-            self.failed = Some(error.clone());
+            let error = simulated_io_error("syncing", "simulated sync failure");
+            self.sync_error = Some(error.clone());
             return Err(error);
         }
         Ok(())
     }
 
     fn check_space(&self, batch: &Batch) -> Result<(), StoreError> {
-        let Some(bytes_max) = self.faults.bytes_max else { return Ok(()) };
+        let Some(bytes_max) = self.faults.capacity_bytes else { return Ok(()) };
         let added: u64 = batch
             .changes
             .iter()
@@ -273,14 +275,14 @@ impl State {
                 None => 0,
             })
             .sum();
-        if added > 0 && bytes(&self.live) + added > bytes_max {
-            return Err(refused("writing", "no space left on the simulated disk"));
+        if added > 0 && total_bytes(&self.live) + added > bytes_max {
+            return Err(simulated_io_error("writing", "no space left on the simulated disk"));
         }
         Ok(())
     }
 }
 
-fn put_all(contents: &mut Contents, changes: impl IntoIterator<Item = Change>) {
+fn apply_changes(contents: &mut DiskContents, changes: impl IntoIterator<Item = Change>) {
     for (tree, key, value) in changes {
         match value {
             Some(value) => contents.insert((tree, key), value),
@@ -289,17 +291,17 @@ fn put_all(contents: &mut Contents, changes: impl IntoIterator<Item = Change>) {
     }
 }
 
-fn flip(contents: &mut Contents, at: &(Tree, Vec<u8>), bit: usize) -> bool {
-    let Some(value) = contents.get_mut(at) else { return false };
+fn flip_stored_bit(contents: &mut DiskContents, location: &(Tree, Vec<u8>), bit: usize) -> bool {
+    let Some(value) = contents.get_mut(location) else { return false };
     let bits = value.len() * 8;
     let Some(bit) = bit.checked_rem(bits) else { return false };
     value.get_mut(bit / 8).map(|byte| *byte ^= 1 << (bit % 8)).is_some()
 }
 
-fn bytes(contents: &Contents) -> u64 {
+fn total_bytes(contents: &DiskContents) -> u64 {
     contents.iter().map(|((_, key), value)| (key.len() + value.len()) as u64).sum()
 }
 
-fn refused(doing: &'static str, detail: &str) -> StoreError {
-    StoreError::Io { doing, detail: detail.to_owned() }
+fn simulated_io_error(operation: &'static str, detail: &str) -> StoreError {
+    StoreError::Io { doing: operation, detail: detail.to_owned() }
 }

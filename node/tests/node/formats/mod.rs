@@ -28,11 +28,14 @@ use sojourn_proto::directory::v1::{GetPolicyRequest, ListSessionsRequest};
 use sojourn_proto::session::v1 as pb;
 use tonic::Code;
 
-use crate::support::nodes::{World, assert_refused, end_equal, set, settled, text};
+use crate::support::nodes::{
+    TestCluster, assert_converged_and_stop, assert_rejected, set_attribute_request, text_value,
+    wait_for_stable_cluster,
+};
 
 /// The contents of a fixture's `sessions.json`: the sessions that the old release created.
 #[derive(Deserialize)]
-struct Made {
+struct FixtureSessions {
     /// A time at most one minute after the old node stopped, in milliseconds since the Unix epoch.
     stopped_at_ms: u64,
     /// The ID of a session of the user `ada` that uses every kind of session content.
@@ -45,12 +48,12 @@ struct Made {
 
 /// A clock that resumes at the time when the fixture's node stopped. With the real time, the fixture's
 /// sessions would have expired.
-struct Since {
+struct ResumedClock {
     stopped_at_ms: u64,
     clock: SystemClock,
 }
 
-impl Clock for Since {
+impl Clock for ResumedClock {
     fn wall_ms(&self) -> u64 {
         self.stopped_at_ms + u64::try_from(self.monotonic().as_millis()).unwrap()
     }
@@ -61,126 +64,147 @@ impl Clock for Since {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn data_of_format_1_opens_whole() {
-    opens_whole("format_1").await;
+async fn opens_format_1_without_data_loss() {
+    assert_opens_without_data_loss("format_1").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn data_of_format_2_opens_whole() {
-    opens_whole("format_2").await;
+async fn opens_format_2_without_data_loss() {
+    assert_opens_without_data_loss("format_2").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn data_of_format_3_opens_whole() {
-    opens_whole("format_3").await;
+async fn opens_format_3_without_data_loss() {
+    assert_opens_without_data_loss("format_3").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn data_of_format_4_opens_whole() {
-    opens_whole("format_4").await;
+async fn opens_format_4_without_data_loss() {
+    assert_opens_without_data_loss("format_4").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn data_of_format_6_opens_whole() {
-    opens_whole("format_6").await;
+async fn opens_format_6_without_data_loss() {
+    assert_opens_without_data_loss("format_6").await;
 }
 
-fn fixture(format: &str) -> PathBuf {
+fn fixture_dir(format: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/node/formats").join(format)
 }
 
 /// Unpacks a format's fixture as the first node's data. Returns the cluster and an environment whose clock
 /// resumes at `stopped_at_ms`.
-fn restore(format: &str, stopped_at_ms: u64) -> (World, Environment) {
-    let world = World::new(&[("eu", "eu-1"), ("eu", "eu-2")]);
-    let archive = fixture(format).join("data.tar.gz");
-    let unpacked = Command::new("tar").arg("-xzf").arg(archive).arg("-C").arg(world.dir()).status().unwrap();
+fn restore_fixture(format: &str, stopped_at_ms: u64) -> (TestCluster, Environment) {
+    let cluster = TestCluster::new(&[("eu", "eu-1"), ("eu", "eu-2")]);
+    let archive = fixture_dir(format).join("data.tar.gz");
+    let unpacked =
+        Command::new("tar").arg("-xzf").arg(archive).arg("-C").arg(cluster.dir()).status().unwrap();
     assert!(unpacked.success());
-    let clock = Arc::new(Since { stopped_at_ms, clock: SystemClock::new() });
-    (world, Environment { clock, ..Environment::real() })
+    let clock = Arc::new(ResumedClock { stopped_at_ms, clock: SystemClock::new() });
+    (cluster, Environment { clock, ..Environment::real() })
 }
 
 /// Restores a fixture and also returns the sessions listed in its `sessions.json`.
-fn unpacked(format: &str) -> (World, Made, Environment) {
-    let made: Made =
-        serde_json::from_slice(&fs::read(fixture(format).join("sessions.json")).unwrap()).unwrap();
-    let (world, env) = restore(format, made.stopped_at_ms);
-    (world, made, env)
+fn restore_fixture_with_sessions(format: &str) -> (TestCluster, FixtureSessions, Environment) {
+    let sessions: FixtureSessions =
+        serde_json::from_slice(&fs::read(fixture_dir(format).join("sessions.json")).unwrap()).unwrap();
+    let (cluster, env) = restore_fixture(format, sessions.stopped_at_ms);
+    (cluster, sessions, env)
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cluster_of_format_1_takes_up_each_guard_and_never_stops() {
-    let (world, made, env) = unpacked("format_1");
+async fn format_1_cluster_enables_each_security_feature_without_downtime() {
+    let (cluster, old_sessions, env) = restore_fixture_with_sessions("format_1");
     let file = |name: &str, text: &str| {
-        fs::write(world.dir().join(name), text).unwrap();
-        world.dir().join(name).display().to_string()
+        fs::write(cluster.dir().join(name), text).unwrap();
+        cluster.dir().join(name).display().to_string()
     };
     let grants = "[[grant]]\nclient = 'shop'\nnamespaces = ['shop']\nroles = ['app', 'operate']\n";
     let grants = format!("[access]\ngrants_file = '{}'\n", file("grants.toml", grants));
-    let (next, old) = (file("ids.key", &"1d".repeat(32)), world.dir().join("cluster.key"));
+    let next = file("ids.key", &"1d".repeat(32));
+    let old = cluster.dir().join("cluster.key");
     let known = format!("other_id_key_files = ['{next}']\n");
     let used = format!("id_key_file = '{next}'\nother_id_key_files = ['{}']\n", old.display());
     let disks = ["0d", "0e"].map(|byte| format!("disk_key_file = '{}'\n", file(byte, &byte.repeat(32))));
     let settings = |step: usize, index: usize| {
-        let audit = format!("[audit]\nfile = '{}'\n", world.dir().join(format!("audit-{index}")).display());
+        let audit = format!("[audit]\nfile = '{}'\n", cluster.dir().join(format!("audit-{index}")).display());
         let ids = [&known, &used].get(step.wrapping_sub(4)).map_or("", |ids| ids.as_str());
-        let (disk, audit) =
-            (if step >= 3 { disks[index].as_str() } else { "" }, if step >= 1 { &audit } else { "" });
+        let disk = if step >= 3 { disks[index].as_str() } else { "" };
+        let audit = if step >= 1 { &audit } else { "" };
         format!("{disk}{ids}{audit}{}", if step >= 2 { &grants } else { "" })
     };
     let mut nodes = Vec::new();
     for index in 0..2 {
-        nodes.push(world.start_in(env.clone(), index, "").await);
+        nodes.push(cluster.start_with_env(env.clone(), index, "").await);
     }
-    settled(&nodes).await;
-    let mut made_meanwhile = Vec::new();
+    wait_for_stable_cluster(&nodes).await;
+    let mut created_during_upgrade = Vec::new();
     for (step, index) in (1..=5).flat_map(|step| [(step, 0), (step, 1)]) {
         nodes.remove(index).stop().await;
         // The other node keeps serving requests.
         let serving = &nodes[0];
-        made_meanwhile.push(serving.create().await.session_id);
-        for id in made_meanwhile.iter().chain([&made.rich, &made.rotated[0]]) {
-            serving.get(id).await.unwrap();
+        created_during_upgrade.push(serving.create_session().await.session_id);
+        for id in created_during_upgrade.iter().chain([&old_sessions.rich, &old_sessions.rotated[0]]) {
+            serving.get_session(id).await.unwrap();
         }
-        assert_refused(serving.get(&made.rotated[1]).await, Code::FailedPrecondition, "SESSION_ROTATED");
-        assert_refused(serving.get(&made.revoked).await, Code::FailedPrecondition, "SESSION_REVOKED");
-        nodes.insert(index, world.start_in(env.clone(), index, &settings(step, index)).await);
-        settled(&nodes).await;
+        assert_rejected(
+            serving.get_session(&old_sessions.rotated[1]).await,
+            Code::FailedPrecondition,
+            "SESSION_ROTATED",
+        );
+        assert_rejected(
+            serving.get_session(&old_sessions.revoked).await,
+            Code::FailedPrecondition,
+            "SESSION_REVOKED",
+        );
+        nodes.insert(index, cluster.start_with_env(env.clone(), index, &settings(step, index)).await);
+        wait_for_stable_cluster(&nodes).await;
     }
     for node in &nodes {
-        for id in made_meanwhile.iter().chain([&made.rich, &made.rotated[0]]) {
-            node.get(id).await.unwrap();
+        for id in created_during_upgrade.iter().chain([&old_sessions.rich, &old_sessions.rotated[0]]) {
+            node.get_session(id).await.unwrap();
         }
     }
-    end_equal(nodes).await;
+    assert_converged_and_stop(nodes).await;
 }
 
-async fn opens_whole(format: &str) {
-    let (world, made, env) = unpacked(format);
-    let key = world.dir().join("disk.key");
+async fn assert_opens_without_data_loss(format: &str) {
+    let (cluster, old_sessions, env) = restore_fixture_with_sessions(format);
+    let key = cluster.dir().join("disk.key");
     fs::write(&key, "0d".repeat(32)).unwrap();
     let settings =
         if format == "format_4" { format!("disk_key_file = '{}'\n", key.display()) } else { String::new() };
-    let node = world.start_in(env, 0, &settings).await;
+    let node = cluster.start_with_env(env, 0, &settings).await;
 
-    let rich = node.get(&made.rich).await.unwrap();
-    assert_eq!(rich.attributes["theme"], text("dark"));
+    let rich = node.get_session(&old_sessions.rich).await.unwrap();
+    assert_eq!(rich.attributes["theme"], text_value("dark"));
     let cart = pb::Value { kind: Some(pb::value::Kind::Json(r#"["tea", 1e400]"#.into())) };
     assert_eq!(rich.attributes["cart"], cart);
-    assert_eq!(rich.attributes["large"], text(&"x".repeat(40_000)));
+    assert_eq!(rich.attributes["large"], text_value(&"x".repeat(40_000)));
     assert_eq!(rich.counters["visits"], 7);
     assert_eq!(rich.auth.as_ref().unwrap().principal, "ada");
-    node.get(&made.rotated[0]).await.unwrap();
-    assert_refused(node.get(&made.rotated[1]).await, Code::FailedPrecondition, "SESSION_ROTATED");
-    assert_refused(node.get(&made.revoked).await, Code::FailedPrecondition, "SESSION_REVOKED");
-    let changed = node.update(set(&made.rich, "theme", text("light"))).await.unwrap();
-    assert_eq!(changed.session.unwrap().attributes["theme"], text("light"));
+    node.get_session(&old_sessions.rotated[0]).await.unwrap();
+    assert_rejected(
+        node.get_session(&old_sessions.rotated[1]).await,
+        Code::FailedPrecondition,
+        "SESSION_ROTATED",
+    );
+    assert_rejected(
+        node.get_session(&old_sessions.revoked).await,
+        Code::FailedPrecondition,
+        "SESSION_REVOKED",
+    );
+    let changed = node
+        .update_session(set_attribute_request(&old_sessions.rich, "theme", text_value("light")))
+        .await
+        .unwrap();
+    assert_eq!(changed.session.unwrap().attributes["theme"], text_value("light"));
 
     let mut directory = DirectoryServiceClient::new(node.channel.clone());
-    let asked = ListSessionsRequest { namespace: "shop".into(), principal: "ada".into() };
-    assert_eq!(directory.list_sessions(asked).await.unwrap().into_inner().sessions.len(), 1);
-    let asked = GetPolicyRequest { namespace: "shop".into() };
-    let policy = directory.get_policy(asked).await.unwrap().into_inner();
+    let request = ListSessionsRequest { namespace: "shop".into(), principal: "ada".into() };
+    assert_eq!(directory.list_sessions(request).await.unwrap().into_inner().sessions.len(), 1);
+    let request = GetPolicyRequest { namespace: "shop".into() };
+    let policy = directory.get_policy(request).await.unwrap().into_inner();
     assert!(format!("{policy:?}").contains("sessions_max: Some(9)"), "{policy:?}");
     node.stop().await;
 }

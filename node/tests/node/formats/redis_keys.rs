@@ -13,31 +13,33 @@
 
 use sojourn_node::env::Environment;
 
-use super::restore;
-use crate::redis::{Redis, listening};
-use crate::support::nodes::{TestNode, World, free_address};
+use super::restore_fixture;
+use crate::redis::{RedisClient, redis_listen_config};
+use crate::support::nodes::{TestCluster, TestNode, free_address};
 
 const STOPPED_AT_MS: u64 = 1_798_246_446_929;
-const PREFIXES: &str = "[[redis.prefix]]\nstarts_with = 'json:'\njson = true\nlisted = true\n";
+const JSON_PREFIX_CONFIG: &str = "[[redis.prefix]]\nstarts_with = 'json:'\njson = true\nlisted = true\n";
 
 const LIVE_SESSION: &str = "sess:aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa";
 const DELETED_SESSION: &str = "sess:bbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbb";
 const LOGGED_OUT_SESSION: &str = "sess:cccccccccccccccccccccccccccccccc";
 const PHP_SESSION: &str = "PHPREDIS_SESSION:dddddddddddddddddddddddddd";
 
-async fn start(world: &World, env: &Environment) -> (TestNode, Redis) {
+async fn start_node_with_redis(cluster: &TestCluster, env: &Environment) -> (TestNode, RedisClient) {
     let address = free_address();
-    let node = world.start_in(env.clone(), 0, &format!("{}{PREFIXES}", listening(&address))).await;
-    (node, Redis::connect(&address).await)
+    let node = cluster
+        .start_with_env(env.clone(), 0, &format!("{}{JSON_PREFIX_CONFIG}", redis_listen_config(&address)))
+        .await;
+    (node, RedisClient::connect(&address).await)
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn keys_of_format_5_are_read_back_whole() {
-    let (world, env) = restore("format_5", STOPPED_AT_MS);
-    let (node, mut redis) = start(&world, &env).await;
+async fn format_5_keys_are_read_back_intact() {
+    let (cluster, env) = restore_fixture("format_5", STOPPED_AT_MS);
+    let (node, mut redis) = start_node_with_redis(&cluster, &env).await;
     let session = r#"{"cookie":{"originalMaxAge":null},"passport":{"user":"ada"},"views":2}"#;
     redis
-        .assert_all(&[
+        .assert_replies(&[
             ("MGET plain untimed counter", "text text 7"),
             ("GET large", &"x".repeat(40_000)),
             ("EXISTS expired deleted reused-deleted", "0"),
@@ -54,21 +56,21 @@ async fn keys_of_format_5_are_read_back_whole() {
         ])
         .await;
     for key in ["plain", "reused", LIVE_SESSION] {
-        let ttl_s: i64 = redis.ask(&format!("TTL {key}")).await.parse().unwrap();
+        let ttl_s: i64 = redis.run_inline(&format!("TTL {key}")).await.parse().unwrap();
         assert!((80_000..=86_400).contains(&ttl_s), "{key}: {ttl_s}");
     }
-    redis.assert_all(&[("SELECT 1", "OK"), ("GET plain", "other")]).await;
+    redis.assert_replies(&[("SELECT 1", "OK"), ("GET plain", "other")]).await;
     node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn keys_of_format_5_can_be_changed_and_reused() {
-    let (world, env) = restore("format_5", STOPPED_AT_MS);
-    let (node, mut redis) = start(&world, &env).await;
+async fn format_5_keys_can_be_changed_and_reused() {
+    let (cluster, env) = restore_fixture("format_5", STOPPED_AT_MS);
+    let (node, mut redis) = start_node_with_redis(&cluster, &env).await;
     let keys = ["plain", "expired", "deleted", "reused", "reused-deleted", "json:cart", PHP_SESSION];
     for key in keys {
         redis
-            .assert_all(&[
+            .assert_replies(&[
                 (&format!("SET {key} changed"), "OK"),
                 (&format!("GET {key}"), "changed"),
                 (&format!("DEL {key}"), "1"),
@@ -77,24 +79,24 @@ async fn keys_of_format_5_can_be_changed_and_reused() {
             ])
             .await;
     }
-    redis.assert_all(&[("INCR counter", "8"), ("HSET hash c 3", "1"), ("SREM set a", "1")]).await;
+    redis.assert_replies(&[("INCR counter", "8"), ("HSET hash c 3", "1"), ("SREM set a", "1")]).await;
     node.stop().await;
 
-    let (node, mut redis) = start(&world, &env).await;
+    let (node, mut redis) = start_node_with_redis(&cluster, &env).await;
     for key in keys {
-        redis.assert_all(&[(&format!("GET {key}"), "again"), (&format!("TTL {key}"), "-1")]).await;
+        redis.assert_replies(&[(&format!("GET {key}"), "again"), (&format!("TTL {key}"), "-1")]).await;
     }
-    redis.assert_all(&[("GET counter", "8"), ("HMGET hash a b c", "1 2 3"), ("SMEMBERS set", "b")]).await;
+    redis.assert_replies(&[("GET counter", "8"), ("HMGET hash a b c", "1 2 3"), ("SMEMBERS set", "b")]).await;
     node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn logouts_of_format_5_stay_final() {
-    let (world, env) = restore("format_5", STOPPED_AT_MS);
-    let (node, mut redis) = start(&world, &env).await;
-    redis.assert_all(&[(&format!("DEL {LIVE_SESSION}"), "1")]).await;
+async fn format_5_logouts_stay_final() {
+    let (cluster, env) = restore_fixture("format_5", STOPPED_AT_MS);
+    let (node, mut redis) = start_node_with_redis(&cluster, &env).await;
+    redis.assert_replies(&[(&format!("DEL {LIVE_SESSION}"), "1")]).await;
     for key in [DELETED_SESSION, LOGGED_OUT_SESSION, LIVE_SESSION] {
-        redis.assert_all(&[(&format!("SET {key} stale"), "OK"), (&format!("GET {key}"), "nil")]).await;
+        redis.assert_replies(&[(&format!("SET {key} stale"), "OK"), (&format!("GET {key}"), "nil")]).await;
     }
     node.stop().await;
 }

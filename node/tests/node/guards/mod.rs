@@ -8,7 +8,7 @@
 //! | `fixture`, `probe` | Provide a node with every port open, and a client for each path. |
 
 mod access;
-mod lab;
+mod fixture;
 mod overload;
 mod probe;
 mod requests;

@@ -16,18 +16,18 @@ use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::transport::Channel;
 use tonic::{Status, Streaming};
 
-use super::lab::{ADMIN, Lab, OWN, PASSWORD};
-use super::table::Path;
-use crate::access::{call, reason};
-use crate::redis::Redis;
-use crate::support::Authority;
-use crate::support::daemon::send;
+use super::fixture::{ADMIN_USER, OWN_NAMESPACE, PASSWORD, SecuredNode};
+use super::table::AccessPath;
+use crate::access::{call_rpc, error_reason};
+use crate::redis::RedisClient;
+use crate::support::TestCa;
+use crate::support::daemon::http_request;
 
 type PipelineStream = (mpsc::UnboundedSender<pb::PipelineRequest>, Streaming<pb::PipelineResponse>);
-type Page = Lines<BufReader<TcpStream>>;
+type ConsoleEventStream = Lines<BufReader<TcpStream>>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Outcome {
+pub(super) enum ProbeOutcome {
     Served,
     /// The request was denied because the client lacks a grant.
     Denied,
@@ -45,104 +45,117 @@ pub(super) enum Credentials {
 
 /// A test client that uses one access path, with a single connection or login.
 pub(super) struct Probe<'a> {
-    lab: &'a Lab,
-    pub(super) path: Path,
-    state: State,
+    fixture: &'a SecuredNode,
+    pub(super) path: AccessPath,
+    state: ProbeConnection,
 }
 
-enum State {
+enum ProbeConnection {
     Grpc(Channel),
     Pipeline(Channel, Option<PipelineStream>),
     Feed(Channel, Option<Streaming<feed::WatchEvents>>),
     /// A node-to-node channel, with its TLS configuration and the files to reload it from.
     Link(Channel, NodeTls, TlsFiles),
     /// A Redis connection, and whether it has subscribed to messages.
-    Redis(Redis, bool),
+    Redis(RedisClient, bool),
     /// The password that is sent with each HTTP request.
     Http(&'static str),
     /// The console's login cookie, and its event stream once opened.
-    Console(String, Option<Page>),
+    Console(String, Option<ConsoleEventStream>),
 }
 
 impl<'a> Probe<'a> {
-    pub(super) async fn open(lab: &'a Lab, path: Path, credentials: Credentials) -> Self {
+    pub(super) async fn open(fixture: &'a SecuredNode, path: AccessPath, credentials: Credentials) -> Self {
         let password = if credentials == Credentials::Valid { PASSWORD } else { "a wrong password" };
         let state = match path {
-            Path::Redis | Path::Script | Path::PubSub => {
-                let mut redis = Redis::connect(&lab.redis).await;
-                redis.call(&["AUTH", &path.user(), password]).await;
-                State::Redis(redis, false)
+            AccessPath::Redis | AccessPath::Script | AccessPath::PubSub => {
+                let mut redis = RedisClient::connect(&fixture.redis_address).await;
+                redis.run_command(&["AUTH", &path.user_name(), password]).await;
+                ProbeConnection::Redis(redis, false)
             }
-            Path::Http => State::Http(password),
-            Path::Console => {
-                let response = post_to_console(lab, "login", "", &format!("{{\"password\":\"{password}\"}}"));
+            AccessPath::Http => ProbeConnection::Http(password),
+            AccessPath::Console => {
+                let response =
+                    post_to_console(fixture, "login", "", &format!("{{\"password\":\"{password}\"}}"));
                 let cookie = response.split_once("set-cookie: ").and_then(|(_, rest)| rest.split_once(';'));
-                State::Console(cookie.unwrap_or_default().0.to_owned(), None)
+                ProbeConnection::Console(cookie.unwrap_or_default().0.to_owned(), None)
             }
             _ => {
-                let files = tls_files(lab, path, credentials);
-                let tls = load(&files, path);
+                let files = tls_files_for(fixture, path, credentials);
+                let tls = load_node_tls(&files, path);
                 let channels = TlsChannels::new(
                     Environment::real(),
                     tls.clone(),
                     TransportLimits::default(),
                     PeerRoutes::new(),
                 );
-                let channel = channels.channel(lab.daemon.world.address(0), PeerExpectation::AnyNode);
+                let channel =
+                    channels.channel(fixture.daemon.cluster.listen_address(0), PeerExpectation::AnyNode);
                 match path {
-                    Path::Grpc => State::Grpc(channel),
-                    Path::Pipeline => State::Pipeline(channel, None),
-                    Path::Feed => State::Feed(channel, None),
-                    _ => State::Link(channel, tls, files),
+                    AccessPath::Grpc => ProbeConnection::Grpc(channel),
+                    AccessPath::Pipeline => ProbeConnection::Pipeline(channel, None),
+                    AccessPath::Feed => ProbeConnection::Feed(channel, None),
+                    _ => ProbeConnection::Link(channel, tls, files),
                 }
             }
         };
-        Self { lab, path, state }
+        Self { fixture, path, state }
     }
 
     /// Reloads the TLS files of a node-to-node probe, as a node does on SIGHUP. Does nothing for other
     /// probes.
-    pub(super) fn reload(&self) {
-        if let State::Link(_, tls, files) = &self.state {
-            tls.renew(&load(files, self.path));
+    pub(super) fn reload_tls(&self) {
+        if let ProbeConnection::Link(_, tls, files) = &self.state {
+            tls.renew(&load_node_tls(files, self.path));
         }
     }
 
     /// Sends one request for `namespace` and classifies the response.
-    pub(super) async fn request(&mut self, namespace: &str) -> Outcome {
-        let database = if namespace == OWN { "0" } else { "1" };
+    pub(super) async fn send_request(&mut self, namespace: &str) -> ProbeOutcome {
+        let database = if namespace == OWN_NAMESPACE { "0" } else { "1" };
         match &mut self.state {
-            State::Grpc(channel) => {
-                of_status(call(channel, "/sojourn.session.v1.SessionService/Create", namespace).await)
-            }
-            State::Feed(channel, _) => {
-                of_status(call(channel, "/sojourn.feed.v1.FeedService/Watch", namespace).await)
-            }
-            State::Link(channel, ..) => {
-                of_status(call(channel, "/sojourn.cluster.v1.ClusterService/GetLayout", "").await)
-            }
-            State::Pipeline(channel, stream) => create_on_pipeline(channel, stream, namespace)
+            ProbeConnection::Grpc(channel) => outcome_from_grpc_result(
+                call_rpc(channel, "/sojourn.session.v1.SessionService/Create", namespace).await,
+            ),
+            ProbeConnection::Feed(channel, _) => outcome_from_grpc_result(
+                call_rpc(channel, "/sojourn.feed.v1.FeedService/Watch", namespace).await,
+            ),
+            ProbeConnection::Link(channel, ..) => outcome_from_grpc_result(
+                call_rpc(channel, "/sojourn.cluster.v1.ClusterService/GetLayout", "").await,
+            ),
+            ProbeConnection::Pipeline(channel, stream) => create_on_pipeline(channel, stream, namespace)
                 .await
-                .unwrap_or_else(|status| of_status(Err(status))),
-            State::Redis(redis, _) if self.path == Path::PubSub => {
-                of_reply(redis.call(&["PUBLISH", &format!("__keyevent@{database}__:del"), "forged"]).await)
-            }
-            State::Redis(redis, _) => {
-                redis.call(&["SELECT", database]).await;
+                .unwrap_or_else(|status| outcome_from_grpc_result(Err(status))),
+            ProbeConnection::Redis(redis, _) if self.path == AccessPath::PubSub => outcome_from_redis_reply(
+                redis.run_command(&["PUBLISH", &format!("__keyevent@{database}__:del"), "forged"]).await,
+            ),
+            ProbeConnection::Redis(redis, _) => {
+                redis.run_command(&["SELECT", database]).await;
                 let script: &[&str] = &["EVAL", "return redis.pcall('SET', KEYS[1], 1)", "1", "key"];
-                of_reply(
-                    redis.call(if self.path == Path::Script { script } else { &["SET", "key", "1"] }).await,
+                outcome_from_redis_reply(
+                    redis
+                        .run_command(if self.path == AccessPath::Script {
+                            script
+                        } else {
+                            &["SET", "key", "1"]
+                        })
+                        .await,
                 )
             }
-            State::Http(password) => of_response(&post_revoke(
-                self.lab,
+            ProbeConnection::Http(password) => outcome_from_http_response(&post_revoke(
+                self.fixture,
                 password,
                 "",
                 &format!("token=unknown&namespace={namespace}"),
             )),
-            State::Console(cookie, _) => {
+            ProbeConnection::Console(cookie, _) => {
                 let headers = format!("cookie: {cookie}\r\n");
-                of_response(&post_to_console(self.lab, "log-filter", &headers, "{\"log_filter\":\"\"}"))
+                outcome_from_http_response(&post_to_console(
+                    self.fixture,
+                    "log-filter",
+                    &headers,
+                    "{\"log_filter\":\"\"}",
+                ))
             }
         }
     }
@@ -151,16 +164,17 @@ impl<'a> Probe<'a> {
     /// and never reopen it.
     pub(super) async fn is_served(&mut self) -> bool {
         match &mut self.state {
-            State::Feed(channel, stream) => {
+            ProbeConnection::Feed(channel, stream) => {
                 if stream.is_none() {
-                    let request = feed::WatchRequest { namespace: OWN.into(), ..Default::default() };
+                    let request =
+                        feed::WatchRequest { namespace: OWN_NAMESPACE.into(), ..Default::default() };
                     let Ok(opened) = FeedServiceClient::new(channel.clone()).watch(request).await else {
                         return false;
                     };
                     stream.insert(opened.into_inner()).message().await.unwrap();
                 }
-                let create = pb::CreateRequest { namespace: OWN.into(), ..Default::default() };
-                self.lab.node.sessions().create(create).await.unwrap();
+                let create = pb::CreateRequest { namespace: OWN_NAMESPACE.into(), ..Default::default() };
+                self.fixture.node.session_client().create(create).await.unwrap();
                 while let Ok(Some(message)) = stream.as_mut().unwrap().message().await {
                     if !message.events.is_empty() {
                         return true;
@@ -168,45 +182,45 @@ impl<'a> Probe<'a> {
                 }
                 false
             }
-            State::Redis(redis, has_subscribed) if self.path == Path::PubSub => {
+            ProbeConnection::Redis(redis, has_subscribed) if self.path == AccessPath::PubSub => {
                 if !std::mem::replace(has_subscribed, true) {
-                    redis.call(&["PSUBSCRIBE", "*"]).await;
+                    redis.run_command(&["PSUBSCRIBE", "*"]).await;
                 }
-                self.lab.redis_as(ADMIN).await.ask("PUBLISH news hello").await != "0"
-                    && redis.try_reply().await == Some("pmessage * news hello".into())
+                self.fixture.connect_redis_as(ADMIN_USER).await.run_inline("PUBLISH news hello").await != "0"
+                    && redis.try_read_reply().await == Some("pmessage * news hello".into())
             }
-            State::Console(cookie, page) => {
+            ProbeConnection::Console(cookie, page) => {
                 if page.is_none() {
-                    *page = Some(open_page(self.lab, cookie).await);
+                    *page = Some(open_console_events(self.fixture, cookie).await);
                 }
-                next_event(page.as_mut().unwrap()).await
+                wait_for_console_event(page.as_mut().unwrap()).await
             }
-            _ => self.request(OWN).await == Outcome::Served,
+            _ => self.send_request(OWN_NAMESPACE).await == ProbeOutcome::Served,
         }
     }
 }
 
-fn tls_files(lab: &Lab, path: Path, credentials: Credentials) -> TlsFiles {
-    let own = lab.certificate(path);
-    let other = Authority::new(&lab.file("other-ca")).issue("peer", &[&path.uri()]);
+fn tls_files_for(fixture: &SecuredNode, path: AccessPath, credentials: Credentials) -> TlsFiles {
+    let valid_files = fixture.issue_certificate(path);
+    let other = TestCa::new(&fixture.file_path("other-ca")).issue("peer", &[&path.certificate_uri()]);
     match (path, credentials) {
-        (Path::OutboundLink, Credentials::Valid) => {
+        (AccessPath::OutboundLink, Credentials::Valid) => {
             // Only the dialer's check counts here, so its own certificate must not be on the CRL.
-            let files = lab.daemon.world.authority().issue("dialer", &[&path.uri()]);
-            TlsFiles { crl_file: Some(lab.file("crl")), ..files }
+            let files = fixture.daemon.cluster.ca().issue("dialer", &[&path.certificate_uri()]);
+            TlsFiles { crl_file: Some(fixture.file_path("crl")), ..files }
         }
-        (Path::OutboundLink, Credentials::Wrong) => TlsFiles { ca_file: other.ca_file, ..own },
-        (_, Credentials::Valid) => own,
-        (_, Credentials::Wrong) => TlsFiles { ca_file: own.ca_file, ..other },
+        (AccessPath::OutboundLink, Credentials::Wrong) => TlsFiles { ca_file: other.ca_file, ..valid_files },
+        (_, Credentials::Valid) => valid_files,
+        (_, Credentials::Wrong) => TlsFiles { ca_file: valid_files.ca_file, ..other },
     }
 }
 
-fn load(files: &TlsFiles, path: Path) -> NodeTls {
+fn load_node_tls(files: &TlsFiles, path: AccessPath) -> NodeTls {
     let identity = match path {
-        Path::InboundLink | Path::OutboundLink => {
-            PeerIdentity::Node { name: path.user(), region: "us".into() }
+        AccessPath::InboundLink | AccessPath::OutboundLink => {
+            PeerIdentity::Node { name: path.user_name(), region: "us".into() }
         }
-        _ => PeerIdentity::Client { name: path.user() },
+        _ => PeerIdentity::Client { name: path.user_name() },
     };
     NodeTls::load(files, "dev", &identity, Environment::real().clock).unwrap()
 }
@@ -215,7 +229,7 @@ async fn create_on_pipeline(
     channel: &Channel,
     stream: &mut Option<PipelineStream>,
     namespace: &str,
-) -> Result<Outcome, Status> {
+) -> Result<ProbeOutcome, Status> {
     if stream.is_none() {
         let (requests, receiver) = mpsc::unbounded_channel();
         let opened = SessionServiceClient::new(channel.clone())
@@ -232,28 +246,28 @@ async fn create_on_pipeline(
         calls: vec![pb::PipelineCall { call: Some(create), ..Default::default() }],
     });
     Ok(match responses.message().await?.and_then(|mut response| response.replies.pop()?.reply) {
-        Some(pb::pipeline_reply::Reply::Error(error)) => of_reason(&error.reason),
-        Some(_) => Outcome::Served,
-        None => Outcome::Rejected,
+        Some(pb::pipeline_reply::Reply::Error(error)) => outcome_from_reason(&error.reason),
+        Some(_) => ProbeOutcome::Served,
+        None => ProbeOutcome::Rejected,
     })
 }
 
-pub(super) fn post_revoke(lab: &Lab, password: &str, headers: &str, form: &str) -> String {
-    let basic = STANDARD.encode(format!("{}:{password}", Path::Http.user()));
+pub(super) fn post_revoke(fixture: &SecuredNode, password: &str, headers: &str, form: &str) -> String {
+    let basic = STANDARD.encode(format!("{}:{password}", AccessPath::Http.user_name()));
     let head = format!(
         "POST /revoke HTTP/1.1\r\ncontent-type: application/x-www-form-urlencoded\r\nauthorization: Basic {basic}\r\n{headers}"
     );
-    send(&lab.http, &head, form).unwrap_or_default()
+    http_request(&fixture.http_address, &head, form).unwrap_or_default()
 }
 
-pub(super) fn post_to_console(lab: &Lab, action: &str, headers: &str, body: &str) -> String {
+pub(super) fn post_to_console(fixture: &SecuredNode, action: &str, headers: &str, body: &str) -> String {
     let head = format!("POST /console/{action} HTTP/1.1\r\ncontent-type: application/json\r\n{headers}");
-    send(&lab.http, &head, body).unwrap_or_default()
+    http_request(&fixture.http_address, &head, body).unwrap_or_default()
 }
 
 /// Opens the server-sent event stream that the console page subscribes to.
-pub(super) async fn open_page(lab: &Lab, cookie: &str) -> Page {
-    let mut stream = TcpStream::connect(&lab.http).await.unwrap();
+pub(super) async fn open_console_events(fixture: &SecuredNode, cookie: &str) -> ConsoleEventStream {
+    let mut stream = TcpStream::connect(&fixture.http_address).await.unwrap();
     let request = format!(
         "GET /console/events HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\ncookie: {cookie}\r\n\r\n"
     );
@@ -261,7 +275,7 @@ pub(super) async fn open_page(lab: &Lab, cookie: &str) -> Page {
     BufReader::new(stream).lines()
 }
 
-pub(super) async fn next_event(page: &mut Page) -> bool {
+pub(super) async fn wait_for_console_event(page: &mut ConsoleEventStream) -> bool {
     while let Ok(Some(line)) = page.next_line().await {
         if line.starts_with("data: ") {
             return true;
@@ -270,39 +284,39 @@ pub(super) async fn next_event(page: &mut Page) -> bool {
     false
 }
 
-fn of_reason(reason: &str) -> Outcome {
+fn outcome_from_reason(reason: &str) -> ProbeOutcome {
     match reason {
-        "NOT_GRANTED" => Outcome::Denied,
-        "TOO_MANY_CALLS" => Outcome::Throttled,
+        "NOT_GRANTED" => ProbeOutcome::Denied,
+        "TOO_MANY_CALLS" => ProbeOutcome::Throttled,
         // An error without a reason is a transport failure.
-        "" => Outcome::Rejected,
-        _ => Outcome::Served,
+        "" => ProbeOutcome::Rejected,
+        _ => ProbeOutcome::Served,
     }
 }
 
-pub(super) fn of_status(result: Result<(), Status>) -> Outcome {
-    result.map_or_else(|status| of_reason(&reason(&status)), |()| Outcome::Served)
+pub(super) fn outcome_from_grpc_result(result: Result<(), Status>) -> ProbeOutcome {
+    result.map_or_else(|status| outcome_from_reason(&error_reason(&status)), |()| ProbeOutcome::Served)
 }
 
-pub(super) fn of_reply(reply: Option<String>) -> Outcome {
+pub(super) fn outcome_from_redis_reply(reply: Option<String>) -> ProbeOutcome {
     match reply {
-        Some(reply) if reply.starts_with("NOPERM") => Outcome::Denied,
+        Some(reply) if reply.starts_with("NOPERM") => ProbeOutcome::Denied,
         Some(reply) if reply.starts_with("TRYAGAIN") && reply.contains("TOO_MANY_CALLS") => {
-            Outcome::Throttled
+            ProbeOutcome::Throttled
         }
         Some(reply) if !reply.starts_with("NOAUTH") && !reply.contains("max number of clients") => {
-            Outcome::Served
+            ProbeOutcome::Served
         }
-        _ => Outcome::Rejected,
+        _ => ProbeOutcome::Rejected,
     }
 }
 
-fn of_response(response: &str) -> Outcome {
+fn outcome_from_http_response(response: &str) -> ProbeOutcome {
     match response.get(9..12) {
-        Some("200") => Outcome::Served,
-        Some("400") if response.contains("unauthorized_client") => Outcome::Denied,
-        Some("503") if response.contains("TOO_MANY_CALLS") => Outcome::Throttled,
-        Some("401") | None => Outcome::Rejected,
+        Some("200") => ProbeOutcome::Served,
+        Some("400") if response.contains("unauthorized_client") => ProbeOutcome::Denied,
+        Some("503") if response.contains("TOO_MANY_CALLS") => ProbeOutcome::Throttled,
+        Some("401") | None => ProbeOutcome::Rejected,
         _ => panic!("{response}"),
     }
 }

@@ -1,12 +1,12 @@
 //! The matrix of guards and access paths. Its `match` has no catch-all arm, so a new guard or path compiles
 //! only when every combination is covered.
 
+use self::AccessPath::*;
 use self::Guard::*;
-use self::Path::*;
 
 /// A protocol or connection type through which requests reach a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Path {
+pub(super) enum AccessPath {
     Grpc,
     Pipeline,
     Feed,
@@ -22,7 +22,7 @@ pub(super) enum Path {
     OutboundLink,
 }
 
-pub(super) const PATHS: [Path; 10] =
+pub(super) const ALL_ACCESS_PATHS: [AccessPath; 10] =
     [Grpc, Pipeline, Feed, Redis, Script, PubSub, Http, Console, InboundLink, OutboundLink];
 
 /// A security control that the tests check on every access path that it applies to.
@@ -37,19 +37,19 @@ pub(super) enum Guard {
     RateLimit,
     ConnectionLimit,
     PasswordGuessing,
-    WebPages,
+    CrossSiteRequests,
     IdleSockets,
-    Memory,
+    MemoryExhaustion,
 }
 
 impl Guard {
     /// Returns the access paths that this guard applies to, all of which its test must cover.
-    pub(super) fn paths(self) -> Vec<Path> {
-        PATHS.into_iter().filter(|path| self.exemption(*path).is_none()).collect()
+    pub(super) fn applicable_paths(self) -> Vec<AccessPath> {
+        ALL_ACCESS_PATHS.into_iter().filter(|path| self.exemption_reason(*path).is_none()).collect()
     }
 
     /// Returns the reason why this guard does not apply to `path`, or `None` if it applies.
-    fn exemption(self, path: Path) -> Option<&'static str> {
+    fn exemption_reason(self, path: AccessPath) -> Option<&'static str> {
         match (self, path) {
             (
                 Authentication | CredentialRevocation,
@@ -58,32 +58,35 @@ impl Guard {
             )
             | (Grants | GrantRemoval | RateLimit, Grpc | Pipeline | Feed | Redis | Script | PubSub | Http)
             | (ConnectionLimit, Grpc | Pipeline | Feed | Redis | Script | PubSub)
-            | (PasswordGuessing | WebPages, Redis | Script | PubSub | Http | Console)
+            | (PasswordGuessing | CrossSiteRequests, Redis | Script | PubSub | Http | Console)
             | (
                 IdleSockets,
                 Grpc | Pipeline | Feed | Redis | Script | PubSub | Http | Console | InboundLink,
             )
-            | (Memory, Grpc | Pipeline | Redis | Script | PubSub | Http | Console) => None,
+            | (MemoryExhaustion, Grpc | Pipeline | Redis | Script | PubSub | Http | Console) => None,
 
             (Grants | GrantRemoval | RateLimit | ConnectionLimit, Console) => {
                 Some("the console has one user, the operator, and is not subject to grants")
             }
-            (Grants | GrantRemoval | RateLimit | ConnectionLimit | Memory, InboundLink | OutboundLink) => {
-                Some(
-                    "nodes hold the cluster key; the node that a client connects to applies that client's limits",
-                )
-            }
+            (
+                Grants | GrantRemoval | RateLimit | ConnectionLimit | MemoryExhaustion,
+                InboundLink | OutboundLink,
+            ) => Some(
+                "nodes hold the cluster key; the node that a client connects to applies that client's limits",
+            ),
             (ConnectionLimit, Http) => {
                 Some("an HTTP connection has no user, because each request logs in by itself")
             }
             (PasswordGuessing, Grpc | Pipeline | Feed | InboundLink | OutboundLink) => {
                 Some("they take no password")
             }
-            (WebPages, Grpc | Pipeline | Feed | InboundLink | OutboundLink) => {
+            (CrossSiteRequests, Grpc | Pipeline | Feed | InboundLink | OutboundLink) => {
                 Some("a browser has no certificate of the cluster, and cannot speak gRPC")
             }
             (IdleSockets, OutboundLink) => Some("the node opens these connections itself"),
-            (Memory, Feed) => Some("a feed reads the log only when its client has room for one more message"),
+            (MemoryExhaustion, Feed) => {
+                Some("a feed reads the log only when its client has room for one more message")
+            }
         }
     }
 }

@@ -6,11 +6,11 @@ use std::process::{Child, Command, Stdio};
 
 use tokio::sync::watch;
 
-use crate::support::nodes::PATIENCE;
+use crate::support::nodes::WAIT_TIMEOUT;
 
 /// Counts of the events that a process has logged since it started.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Seen {
+pub(crate) struct LogEvents {
     /// The total number of log lines.
     pub(crate) lines: usize,
     /// Whether the node has logged that it is up.
@@ -22,45 +22,50 @@ pub(crate) struct Seen {
 }
 
 /// A `sojournd` child process, which is killed with SIGKILL on request or on drop.
-pub(crate) struct Process {
+pub(crate) struct NodeProcess {
     child: Child,
-    seen: watch::Receiver<Seen>,
+    log_events: watch::Receiver<LogEvents>,
 }
 
-impl Process {
+impl NodeProcess {
     pub(crate) fn start(config: &Path) -> Self {
         let mut command = Command::new(env!("CARGO_BIN_EXE_sojournd"));
         let mut child = command.arg("--config").arg(config).stderr(Stdio::piped()).spawn().unwrap();
         let log = BufReader::new(child.stderr.take().unwrap());
-        let (sender, seen) = watch::channel(Seen::default());
+        let (sender, log_events) = watch::channel(LogEvents::default());
         std::thread::spawn(move || {
             for line in log.lines().map_while(Result::ok) {
                 // Print the node's errors, because they help to diagnose a failed check.
                 if line.contains(" ERROR ") || line.contains("panicked") {
                     println!("{line}");
                 }
-                sender.send_modify(|seen| {
-                    seen.lines += 1;
-                    seen.is_up |= line.contains("node is up");
-                    seen.checkpoints += usize::from(line.contains("starting a checkpoint"));
-                    seen.compactions += usize::from(line.contains("starting disk compaction"));
+                sender.send_modify(|log_events| {
+                    log_events.lines += 1;
+                    log_events.is_up |= line.contains("node is up");
+                    log_events.checkpoints += usize::from(line.contains("starting a checkpoint"));
+                    log_events.compactions += usize::from(line.contains("starting disk compaction"));
                 });
             }
         });
-        Self { child, seen }
+        Self { child, log_events }
     }
 
     /// Returns the events that the process has logged so far.
-    pub(crate) fn seen(&self) -> Seen {
-        *self.seen.borrow()
+    pub(crate) fn log_events(&self) -> LogEvents {
+        *self.log_events.borrow()
     }
 
     /// Waits until the logged events satisfy `condition`. Panics with `description` on a timeout or if the
     /// process exits.
-    pub(crate) async fn wait_for(&mut self, what: &str, mut enough: impl FnMut(&Seen) -> bool) {
-        let waited = tokio::time::timeout(PATIENCE, self.seen.wait_for(|seen| enough(seen))).await;
-        let ended = || panic!("the process ended before {what}");
-        waited.unwrap_or_else(|_| panic!("never {what}")).unwrap_or_else(|_| ended());
+    pub(crate) async fn wait_for_log(
+        &mut self,
+        description: &str,
+        mut condition: impl FnMut(&LogEvents) -> bool,
+    ) {
+        let waited =
+            tokio::time::timeout(WAIT_TIMEOUT, self.log_events.wait_for(|seen| condition(seen))).await;
+        let ended = || panic!("the process ended before {description}");
+        waited.unwrap_or_else(|_| panic!("never {description}")).unwrap_or_else(|_| ended());
     }
 
     /// Kills the process with SIGKILL.
@@ -69,7 +74,7 @@ impl Process {
     }
 }
 
-impl Drop for Process {
+impl Drop for NodeProcess {
     fn drop(&mut self) {
         // Killing fails only if the process has already exited.
         let _ = self.child.kill();

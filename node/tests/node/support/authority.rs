@@ -9,12 +9,12 @@ use rcgen::{
 use sojourn_node::security::TlsFiles;
 
 /// A test CA that signs node and client certificates.
-pub(crate) struct Authority {
+pub(crate) struct TestCa {
     issuer: CertifiedIssuer<'static, KeyPair>,
     dir: PathBuf,
 }
 
-impl Authority {
+impl TestCa {
     /// Creates a self-signed CA that writes its certificate, and all files it issues, to `dir`.
     pub(crate) fn new(dir: &Path) -> Self {
         let mut params = CertificateParams::new(Vec::new()).unwrap();
@@ -57,11 +57,11 @@ impl Authority {
     }
 
     /// Writes a CRL that revokes the given serial numbers to `revoked.pem`.
-    pub(crate) fn revoke(&self, serials: &[u64]) {
-        std::fs::write(self.dir.join("revoked.pem"), self.revocation_list(serials)).unwrap();
+    pub(crate) fn write_crl(&self, serials: &[u64]) {
+        std::fs::write(self.dir.join("revoked.pem"), self.crl_pem(serials)).unwrap();
     }
 
-    pub(crate) fn revocation_list(&self, serials: &[u64]) -> String {
+    pub(crate) fn crl_pem(&self, serials: &[u64]) -> String {
         let revoked = |serial: &u64| RevokedCertParams {
             serial_number: (*serial).into(),
             revocation_time: date_time_ymd(2020, 1, 1),

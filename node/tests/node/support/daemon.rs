@@ -7,48 +7,48 @@ use std::process::{Child, Command, Output};
 
 use rcgen::CertificateParams;
 
-use super::nodes::World;
+use super::nodes::TestCluster;
 
 /// The files and configuration for running a single-node cluster as a `sojournd` process.
-pub(crate) struct Daemon {
-    pub(crate) world: World,
-    pub(crate) config: PathBuf,
+pub(crate) struct DaemonFixture {
+    pub(crate) cluster: TestCluster,
+    pub(crate) config_file: PathBuf,
 }
 
-impl Daemon {
-    pub(crate) fn new(more: &str) -> Self {
-        let world = World::new(&[("eu", "eu-1")]);
-        let config = world.dir().join("eu-1.toml");
-        std::fs::write(&config, world.config_text(0, more)).unwrap();
-        Self { world, config }
+impl DaemonFixture {
+    pub(crate) fn new(extra_config: &str) -> Self {
+        let cluster = TestCluster::new(&[("eu", "eu-1")]);
+        let config_file = cluster.dir().join("eu-1.toml");
+        std::fs::write(&config_file, cluster.config_text(0, extra_config)).unwrap();
+        Self { cluster, config_file }
     }
 
     pub(crate) fn command(&self) -> Command {
-        command(&self.config)
+        sojournd_command(&self.config_file)
     }
 
-    pub(crate) fn check(&self) -> Output {
+    pub(crate) fn run_config_check(&self) -> Output {
         self.command().arg("--check").output().unwrap()
     }
 
-    pub(crate) fn issue(&self, uri: &str, edit: impl FnOnce(&mut CertificateParams)) {
-        self.world.authority().issue_with("eu-1", &[uri], edit);
+    pub(crate) fn issue_node_certificate(&self, uri: &str, edit: impl FnOnce(&mut CertificateParams)) {
+        self.cluster.ca().issue_with("eu-1", &[uri], edit);
     }
 }
 
 /// Builds the command that runs `sojournd` with the given configuration file.
-pub(crate) fn command(config: &Path) -> Command {
+pub(crate) fn sojournd_command(config: &Path) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_sojournd"));
     command.arg("--config").arg(config);
     command
 }
 
 /// A child process that is killed on drop.
-pub(crate) struct Running(pub(crate) Child);
+pub(crate) struct ChildGuard(pub(crate) Child);
 
-impl Running {
+impl ChildGuard {
     /// Sends the signal `name`, such as `HUP`, to the process.
-    pub(crate) fn signal(&self, name: &str) {
+    pub(crate) fn send_signal(&self, name: &str) {
         assert!(
             Command::new("kill")
                 .args([&format!("-{name}"), &self.0.id().to_string()])
@@ -59,7 +59,7 @@ impl Running {
     }
 }
 
-impl Drop for Running {
+impl Drop for ChildGuard {
     fn drop(&mut self) {
         let _ = self.0.kill();
         let _ = self.0.wait();
@@ -67,13 +67,13 @@ impl Drop for Running {
 }
 
 /// Sends a plain HTTP GET request and returns the raw response, or `None` on an I/O error.
-pub(crate) fn ask(address: &str, path: &str) -> Option<String> {
-    send(address, &format!("GET {path} HTTP/1.1\r\n"), "")
+pub(crate) fn http_get(address: &str, path: &str) -> Option<String> {
+    http_request(address, &format!("GET {path} HTTP/1.1\r\n"), "")
 }
 
 /// Sends a plain HTTP request and returns the raw response, or `None` on an I/O error. `head` is the request
 /// line plus any extra headers.
-pub(crate) fn send(address: &str, head: &str, body: &str) -> Option<String> {
+pub(crate) fn http_request(address: &str, head: &str, body: &str) -> Option<String> {
     let mut connection = TcpStream::connect(address).ok()?;
     let length = body.len();
     write!(
@@ -81,7 +81,7 @@ pub(crate) fn send(address: &str, head: &str, body: &str) -> Option<String> {
         "{head}host: {address}\r\nconnection: close\r\ncontent-length: {length}\r\n\r\n{body}"
     )
     .ok()?;
-    let mut answer = String::new();
-    connection.read_to_string(&mut answer).ok()?;
-    Some(answer)
+    let mut response = String::new();
+    connection.read_to_string(&mut response).ok()?;
+    Some(response)
 }

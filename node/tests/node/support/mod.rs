@@ -4,4 +4,4 @@ mod authority;
 pub(crate) mod daemon;
 pub(crate) mod nodes;
 
-pub(crate) use authority::Authority;
+pub(crate) use authority::TestCa;

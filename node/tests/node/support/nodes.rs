@@ -10,7 +10,7 @@ use sojourn_node::config::Config;
 use sojourn_node::env::Environment;
 use sojourn_node::run::run;
 use sojourn_node::security::{ClusterKey, NodeTls, PeerIdentity, TlsFiles};
-use sojourn_node::store::{SealedStore, SledStore, Store};
+use sojourn_node::store::{EncryptedStore, SledStore, Store};
 use sojourn_node::transport::{PeerChannels, PeerExpectation, PeerRoutes, TlsChannels, TransportLimits};
 use sojourn_proto::cluster::v1 as cluster;
 use sojourn_proto::cluster::v1::cluster_service_client::ClusterServiceClient;
@@ -22,57 +22,57 @@ use tonic::transport::Channel;
 use tonic::{Code, Status};
 use tonic_types::StatusExt;
 
-use super::Authority;
+use super::TestCa;
 
 /// How long a test waits for a condition before it fails.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
+pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The directory, CA and node addresses of a test cluster. Its nodes are started individually.
-pub(crate) struct World {
+pub(crate) struct TestCluster {
     dir: tempfile::TempDir,
-    authority: Authority,
+    ca: TestCa,
     /// The region, name and listen address of each node.
     nodes: Vec<(&'static str, &'static str, String)>,
     /// Whether nodes advertise the host name `NAME.example` instead of their IP address.
-    pub(crate) has_names: bool,
+    pub(crate) advertises_host_names: bool,
 }
 
 /// A handle to a running node, with a gRPC channel to it.
 pub(crate) struct TestNode {
     pub(crate) channel: Channel,
-    stop: CancellationToken,
-    running: JoinHandle<()>,
+    shutdown_token: CancellationToken,
+    task: JoinHandle<()>,
 }
 
-impl World {
+impl TestCluster {
     /// Prepares a cluster of the given (region, name) nodes without starting them. The first node is the
     /// bootstrap node.
     pub(crate) fn new(nodes: &[(&'static str, &'static str)]) -> Self {
         let dir = tempfile::tempdir().unwrap();
-        let authority = Authority::new(&dir.path().join("tls"));
+        let ca = TestCa::new(&dir.path().join("tls"));
         std::fs::write(dir.path().join("cluster.key"), "5a".repeat(32)).unwrap();
         let nodes = nodes.iter().map(|(region, name)| (*region, *name, free_address())).collect();
-        Self { dir, authority, nodes, has_names: false }
+        Self { dir, ca, nodes, advertises_host_names: false }
     }
 
     /// Assigns a new address to a stopped node.
-    pub(crate) fn move_away(&mut self, index: usize) {
+    pub(crate) fn change_address(&mut self, index: usize) {
         self.nodes[index].2 = free_address();
     }
 
     /// Returns the CA that signs the cluster's certificates.
-    pub(crate) fn authority(&self) -> &Authority {
-        &self.authority
+    pub(crate) fn ca(&self) -> &TestCa {
+        &self.ca
     }
 
-    fn config(&self, index: usize, more: &str) -> Config {
-        Config::parse(&self.config_text(index, more)).unwrap()
+    fn config(&self, index: usize, extra_config: &str) -> Config {
+        Config::parse(&self.config_text(index, extra_config)).unwrap()
     }
 
     /// Returns the address that the node advertises to its peers.
-    pub(crate) fn advertised(&self, index: usize) -> String {
+    pub(crate) fn advertised_address(&self, index: usize) -> String {
         let (_, name, address) = &self.nodes[index];
-        if self.has_names {
+        if self.advertises_host_names {
             address.replace("127.0.0.1", &format!("{name}.example"))
         } else {
             address.clone()
@@ -80,7 +80,7 @@ impl World {
     }
 
     /// Returns the address on which the node listens.
-    pub(crate) fn address(&self, index: usize) -> &str {
+    pub(crate) fn listen_address(&self, index: usize) -> &str {
         &self.nodes[index].2
     }
 
@@ -90,19 +90,19 @@ impl World {
     }
 
     /// Issues the node's certificate and returns its configuration as TOML, with `extra_config` appended.
-    pub(crate) fn config_text(&self, index: usize, more: &str) -> String {
+    pub(crate) fn config_text(&self, index: usize, extra_config: &str) -> String {
         let (region, name, address) = &self.nodes[index];
-        let files = self.authority.issue(name, &[&format!("sojourn://dev/node/{region}/{name}")]);
+        let files = self.ca.issue(name, &[&format!("sojourn://dev/node/{region}/{name}")]);
         let shown = |path: &Path| path.display().to_string();
         format!(
             "[node]\ncluster_id = 'dev'\nname = '{name}'\nregion = '{region}'\nlisten = '{address}'\n\
              advertise = '{}'\ndata_dir = '{}'\nbootstrap = {}\nbootstrap_wait_ms = 0\nseeds = ['{}']\n\
              [tls]\ncert_file = '{}'\nkey_file = '{}'\nca_file = '{}'\n\
-             [keys]\ncluster_key_file = '{}'\n{more}",
-            self.advertised(index),
+             [keys]\ncluster_key_file = '{}'\n{extra_config}",
+            self.advertised_address(index),
             shown(&self.dir.path().join(name)),
             index == 0,
-            self.advertised(0),
+            self.advertised_address(0),
             shown(&files.cert_file),
             shown(&files.key_file),
             shown(&files.ca_file),
@@ -111,98 +111,105 @@ impl World {
     }
 
     /// Connects to a node that runs as a separate process, and waits until it is ready.
-    pub(crate) async fn attach(&self, index: usize) -> TestNode {
-        let running = tokio::spawn(std::future::ready(()));
-        let node = TestNode { channel: self.channel(index), stop: CancellationToken::new(), running };
-        until("ready", || async { node.status().await.is_ok_and(|status| status.ready) }).await;
+    pub(crate) async fn connect_to_process(&self, index: usize) -> TestNode {
+        let task = tokio::spawn(std::future::ready(()));
+        let node = TestNode { channel: self.channel(index), shutdown_token: CancellationToken::new(), task };
+        wait_until("ready", || async { node.status().await.is_ok_and(|status| status.ready) }).await;
         node
     }
 
     /// Starts a node in this process and waits until it is ready.
-    pub(crate) async fn start(&self, index: usize, more: &str) -> TestNode {
-        self.start_in(Environment::real(), index, more).await
+    pub(crate) async fn start(&self, index: usize, extra_config: &str) -> TestNode {
+        self.start_with_env(Environment::real(), index, extra_config).await
     }
 
     /// Starts a node with a custom environment, such as a fake clock, and waits until it is ready.
-    pub(crate) async fn start_in(&self, env: Environment, index: usize, more: &str) -> TestNode {
-        let sled = open(&self.config(index, more)).await;
-        self.start_on(sled, env, index, more).await
+    pub(crate) async fn start_with_env(
+        &self,
+        env: Environment,
+        index: usize,
+        extra_config: &str,
+    ) -> TestNode {
+        let sled = open_store(&self.config(index, extra_config)).await;
+        self.start_with_store(sled, env, index, extra_config).await
     }
 
     /// Starts a node on the given store and waits until it is ready.
-    pub(crate) async fn start_on(
+    pub(crate) async fn start_with_store(
         &self,
         disk: Arc<dyn Store>,
         env: Environment,
         index: usize,
-        more: &str,
+        extra_config: &str,
     ) -> TestNode {
-        let (config, stop) = (self.config(index, more), CancellationToken::new());
+        let config = self.config(index, extra_config);
+        let shutdown_token = CancellationToken::new();
         let key = ClusterKey::read(&config.keys.cluster_key_file).unwrap();
-        let own = config.keys.disk_keys().unwrap();
-        let store =
-            Arc::new(SealedStore::open_with(disk, &key.at_rest_key(), own.as_ref(), &env.rng).unwrap());
-        let stopping = stop.clone().cancelled_owned();
-        let running = tokio::spawn(async move { run(config, env, store, stopping).await.unwrap() });
-        let node = TestNode { channel: self.channel(index), stop, running };
-        until("ready", || async { node.status().await.is_ok_and(|status| status.ready) }).await;
+        let disk_keys = config.keys.disk_keys().unwrap();
+        let store = Arc::new(
+            EncryptedStore::open_with(disk, &key.at_rest_key(), disk_keys.as_ref(), &env.rng).unwrap(),
+        );
+        let stopping = shutdown_token.clone().cancelled_owned();
+        let task = tokio::spawn(async move { run(config, env, store, stopping).await.unwrap() });
+        let node = TestNode { channel: self.channel(index), shutdown_token, task };
+        wait_until("ready", || async { node.status().await.is_ok_and(|status| status.ready) }).await;
         node
     }
 
     fn channel(&self, index: usize) -> Channel {
-        self.channel_with(index, &self.authority.issue("client", &["sojourn://dev/client/shop"]))
+        self.channel_with_certificate(index, &self.ca.issue("client", &["sojourn://dev/client/shop"]))
     }
 
     /// Returns a channel to a node that authenticates as the client `shop` with the given certificate files.
-    pub(crate) fn channel_with(&self, index: usize, files: &TlsFiles) -> Channel {
-        self.channel_of(index, files, "shop")
+    pub(crate) fn channel_with_certificate(&self, index: usize, files: &TlsFiles) -> Channel {
+        self.build_channel(index, files, "shop")
     }
 
     /// Returns a channel to a node that authenticates as the client `name`, with a newly issued certificate.
-    pub(crate) fn channel_as(&self, index: usize, name: &str) -> Channel {
-        let files = self.authority.issue(name, &[&format!("sojourn://dev/client/{name}")]);
-        self.channel_of(index, &files, name)
+    pub(crate) fn channel_as_client(&self, index: usize, name: &str) -> Channel {
+        let files = self.ca.issue(name, &[&format!("sojourn://dev/client/{name}")]);
+        self.build_channel(index, &files, name)
     }
 
-    fn channel_of(&self, index: usize, files: &TlsFiles, name: &str) -> Channel {
+    fn build_channel(&self, index: usize, files: &TlsFiles, name: &str) -> Channel {
         let env = Environment::real();
-        let own = PeerIdentity::Client { name: name.to_owned() };
-        let tls = NodeTls::load(files, "dev", &own, env.clock.clone()).unwrap();
+        let identity = PeerIdentity::Client { name: name.to_owned() };
+        let tls = NodeTls::load(files, "dev", &identity, env.clock.clone()).unwrap();
         let channels = TlsChannels::new(env, tls, TransportLimits::default(), PeerRoutes::new());
         channels.channel(&self.nodes[index].2, PeerExpectation::AnyNode)
     }
 }
 
 /// Polls `condition` until it is true. Panics with `description` after `WAIT_TIMEOUT`.
-pub(crate) async fn until(what: &str, mut condition: impl AsyncFnMut() -> bool) {
+pub(crate) async fn wait_until(description: &str, mut condition: impl AsyncFnMut() -> bool) {
     let reached = async {
         while !condition().await {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
-    tokio::time::timeout(PATIENCE, reached).await.unwrap_or_else(|_| panic!("never {what}"));
+    tokio::time::timeout(WAIT_TIMEOUT, reached).await.unwrap_or_else(|_| panic!("never {description}"));
 }
 
 /// Starts the first `count` nodes in order, and waits until they are connected and agree on the layout.
-pub(crate) async fn start_all(world: &World, count: usize, more: &str) -> Vec<TestNode> {
+pub(crate) async fn start_nodes(cluster: &TestCluster, count: usize, extra_config: &str) -> Vec<TestNode> {
     let mut nodes = Vec::new();
     for index in 0..count {
-        nodes.push(world.start(index, more).await);
+        nodes.push(cluster.start(index, extra_config).await);
     }
-    settled(&nodes).await;
+    wait_for_stable_cluster(&nodes).await;
     nodes
 }
 
 /// Waits until all nodes are connected, ready and agree on the layout, with no rebalancing in progress.
-pub(crate) async fn settled(nodes: &[TestNode]) {
+pub(crate) async fn wait_for_stable_cluster(nodes: &[TestNode]) {
     for node in nodes {
-        until("linked", || async {
+        wait_until("linked", || async {
             let status = node.status().await.unwrap();
             status.peers.len() == nodes.len() - 1 && status.peers.iter().all(|peer| peer.connected)
         })
         .await;
     }
-    until("one layout serves at all nodes", || async {
+    wait_until("one layout serves at all nodes", || async {
         let mut layouts = BTreeSet::new();
         for node in nodes {
             let status = node.status().await.unwrap();
@@ -214,12 +221,12 @@ pub(crate) async fn settled(nodes: &[TestNode]) {
 }
 
 /// Waits until all nodes have equal digests, and then stops them.
-pub(crate) async fn end_equal(nodes: Vec<TestNode>) {
+pub(crate) async fn assert_converged_and_stop(nodes: Vec<TestNode>) {
     for node in &nodes {
         // Fetch the first node's digests each time, because it may still be receiving writes.
         let equal =
             || async { node.status().await.unwrap().digests == nodes[0].status().await.unwrap().digests };
-        until("equal", equal).await;
+        wait_until("equal", equal).await;
     }
     for node in nodes {
         node.stop().await;
@@ -227,7 +234,7 @@ pub(crate) async fn end_equal(nodes: Vec<TestNode>) {
 }
 
 /// Opens the node's store, retrying until the tasks of a recently stopped node have released it.
-async fn open(config: &Config) -> Arc<SledStore> {
+async fn open_store(config: &Config) -> Arc<SledStore> {
     let opened = async {
         loop {
             match SledStore::open(&config.node.data_dir, config.store.clone()) {
@@ -236,7 +243,7 @@ async fn open(config: &Config) -> Arc<SledStore> {
             }
         }
     };
-    tokio::time::timeout(PATIENCE, opened).await.expect("the disk stayed open")
+    tokio::time::timeout(WAIT_TIMEOUT, opened).await.expect("the disk stayed open")
 }
 
 /// Returns a loopback address that stays free until its node starts, and while that node is stopped.
@@ -259,7 +266,7 @@ pub(crate) fn free_address() -> String {
 }
 
 impl TestNode {
-    pub(crate) fn sessions(&self) -> SessionServiceClient<Channel> {
+    pub(crate) fn session_client(&self) -> SessionServiceClient<Channel> {
         SessionServiceClient::new(self.channel.clone())
     }
 
@@ -269,7 +276,7 @@ impl TestNode {
     }
 
     /// Returns the number of Raft voters in the cluster.
-    pub(crate) async fn voters(&self) -> usize {
+    pub(crate) async fn voter_count(&self) -> usize {
         let request = cluster::ListMembersRequest {};
         let members = ClusterServiceClient::new(self.channel.clone()).list_members(request).await.unwrap();
         members.into_inner().members.iter().filter(|member| member.voter).count()
@@ -277,13 +284,13 @@ impl TestNode {
 
     pub(crate) async fn stop(self) {
         drop(self.channel);
-        self.stop.cancel();
-        tokio::time::timeout(PATIENCE, self.running).await.expect("the node did not stop").unwrap();
+        self.shutdown_token.cancel();
+        tokio::time::timeout(WAIT_TIMEOUT, self.task).await.expect("the node did not stop").unwrap();
     }
 
-    pub(crate) async fn create(&self) -> pb::CreateResponse {
+    pub(crate) async fn create_session(&self) -> pb::CreateResponse {
         let request = pb::CreateRequest { namespace: "shop".into(), ..Default::default() };
-        self.sessions().create(request).await.unwrap().into_inner()
+        self.session_client().create(request).await.unwrap().into_inner()
     }
 
     /// Creates a session in which `principal` is logged in, and returns its ID.
@@ -292,25 +299,28 @@ impl TestNode {
         let changes = pb::Changes { set_auth: Some(auth), ..Default::default() };
         let create =
             pb::CreateRequest { namespace: "shop".into(), changes: Some(changes), ..Default::default() };
-        self.sessions().create(create).await.unwrap().into_inner().session_id
+        self.session_client().create(create).await.unwrap().into_inner().session_id
     }
 
-    pub(crate) async fn get(&self, id: &str) -> Result<pb::Session, Status> {
+    pub(crate) async fn get_session(&self, id: &str) -> Result<pb::Session, Status> {
         let request = pb::GetRequest { namespace: "shop".into(), session_id: id.into(), options: None };
-        Ok(self.sessions().get(request).await?.into_inner().session.unwrap())
+        Ok(self.session_client().get(request).await?.into_inner().session.unwrap())
     }
 
-    pub(crate) async fn update(&self, request: pb::UpdateRequest) -> Result<pb::UpdateResponse, Status> {
-        Ok(self.sessions().update(request).await?.into_inner())
+    pub(crate) async fn update_session(
+        &self,
+        request: pb::UpdateRequest,
+    ) -> Result<pb::UpdateResponse, Status> {
+        Ok(self.session_client().update(request).await?.into_inner())
     }
 }
 
-pub(crate) fn text(text: &str) -> pb::Value {
+pub(crate) fn text_value(text: &str) -> pb::Value {
     pb::Value { kind: Some(pb::value::Kind::Text(text.into())) }
 }
 
 /// Builds a request that sets one attribute and asks for the updated session in the response.
-pub(crate) fn set(id: &str, name: &str, value: pb::Value) -> pb::UpdateRequest {
+pub(crate) fn set_attribute_request(id: &str, name: &str, value: pb::Value) -> pb::UpdateRequest {
     let set_attributes = [(name.to_owned(), value)].into();
     pb::UpdateRequest {
         namespace: "shop".into(),
@@ -322,7 +332,7 @@ pub(crate) fn set(id: &str, name: &str, value: pb::Value) -> pb::UpdateRequest {
 }
 
 #[track_caller]
-pub(crate) fn assert_refused<T: std::fmt::Debug>(outcome: Result<T, Status>, code: Code, reason: &str) {
+pub(crate) fn assert_rejected<T: std::fmt::Debug>(outcome: Result<T, Status>, code: Code, reason: &str) {
     let status = outcome.unwrap_err();
     let details = status.get_error_details();
     let actual = details.error_info().map_or("", |info| info.reason.as_str());

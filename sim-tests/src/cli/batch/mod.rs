@@ -9,14 +9,14 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc;
 use std::time::Duration;
 
-pub(crate) use self::progress::Progress;
-pub(crate) use self::tally::Tally;
+pub(crate) use self::progress::ProgressDisplay;
+pub(crate) use self::tally::BatchStats;
 
 /// How long to wait for a result before emitting a tick, which lets the caller refresh its progress display.
-const TICK: Duration = Duration::from_millis(200);
+const TICK_INTERVAL: Duration = Duration::from_millis(200);
 
 /// A notification from the worker pool to the calling thread.
-pub(crate) enum Event<T> {
+pub(crate) enum BatchEvent<T> {
     /// A worker finished the given number, with the given result.
     Done(u64, T),
     /// No worker finished during the last `TICK_INTERVAL`.
@@ -27,17 +27,21 @@ pub(crate) enum Event<T> {
 /// calling thread, in order of completion.
 ///
 /// Once `on_event` returns false, the workers start no further numbers.
-pub(crate) fn for_each<T: Send>(
+pub(crate) fn run_in_parallel<T: Send>(
     range: Range<u64>,
     jobs: usize,
     work: impl Fn(u64) -> T + Sync,
-    mut told: impl FnMut(Event<T>) -> bool,
+    mut on_event: impl FnMut(BatchEvent<T>) -> bool,
 ) {
-    let (next, stop) = (AtomicU64::new(range.start), AtomicBool::new(false));
+    let next = AtomicU64::new(range.start);
+    let stop = AtomicBool::new(false);
     let (sender, receiver) = mpsc::channel();
     std::thread::scope(|scope| {
         for _ in 0..jobs {
-            let (sender, work, next, stop) = (sender.clone(), &work, &next, &stop);
+            let sender = sender.clone();
+            let work = &work;
+            let next = &next;
+            let stop = &stop;
             scope.spawn(move || {
                 while !stop.load(Ordering::Relaxed) {
                     let number = next.fetch_add(1, Ordering::Relaxed);
@@ -50,12 +54,12 @@ pub(crate) fn for_each<T: Send>(
         // Only the workers' senders remain, so the channel disconnects when the last worker exits.
         drop(sender);
         loop {
-            let event = match receiver.recv_timeout(TICK) {
-                Ok((number, result)) => Event::Done(number, result),
-                Err(mpsc::RecvTimeoutError::Timeout) => Event::Tick,
+            let event = match receiver.recv_timeout(TICK_INTERVAL) {
+                Ok((number, result)) => BatchEvent::Done(number, result),
+                Err(mpsc::RecvTimeoutError::Timeout) => BatchEvent::Tick,
                 Err(mpsc::RecvTimeoutError::Disconnected) => break,
             };
-            if !told(event) {
+            if !on_event(event) {
                 // Keep receiving: the results of work that is already in progress are still reported.
                 stop.store(true, Ordering::Relaxed);
             }
@@ -68,14 +72,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_number_is_done_once() {
+    fn processes_each_number_once() {
         let mut done = Vec::new();
-        for_each(
+        run_in_parallel(
             10..110,
             3,
             |number| number * 2,
             |event| {
-                if let Event::Done(number, twice) = event {
+                if let BatchEvent::Done(number, twice) = event {
                     assert_eq!(twice, number * 2);
                     done.push(number);
                 }
@@ -87,9 +91,9 @@ mod tests {
     }
 
     #[test]
-    fn it_ends_early() {
+    fn stops_when_callback_returns_false() {
         let mut done = 0;
-        for_each(
+        run_in_parallel(
             0..u64::MAX,
             2,
             |number| number,

@@ -11,54 +11,54 @@ use crate::cli::{host, output};
 const LINE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A progress display on standard error, which is either a bar or periodic lines.
-pub(crate) struct Progress {
+pub(crate) struct ProgressDisplay {
     bar: Option<ProgressBar>,
-    what: &'static str,
+    unit_name: &'static str,
     total: Option<u64>,
-    started: Instant,
-    printed: Instant,
+    started_at: Instant,
+    last_printed_at: Instant,
 }
 
-impl Progress {
+impl ProgressDisplay {
     /// Starts a display that counts items called `unit_name`, up to an optional total. If `plain` is true, it
     /// prints lines even on a terminal.
-    pub(crate) fn new(what: &'static str, total: Option<u64>, plain: bool) -> Self {
-        let bar = (!plain && io::stderr().is_terminal()).then(|| bar(total));
+    pub(crate) fn new(unit_name: &'static str, total: Option<u64>, plain: bool) -> Self {
+        let bar = (!plain && io::stderr().is_terminal()).then(|| new_progress_bar(total));
         let now = host::now();
-        Self { bar, what, total, started: now, printed: now }
+        Self { bar, unit_name, total, started_at: now, last_printed_at: now }
     }
 
     /// Returns the real time since the display was created.
-    pub(crate) fn real(&self) -> Duration {
-        host::now() - self.started
+    pub(crate) fn elapsed(&self) -> Duration {
+        host::now() - self.started_at
     }
 
     /// Updates the number of completed items and the status text. Without a bar, prints at most one line per
     /// `LINE_INTERVAL`.
-    pub(crate) fn show(&mut self, done: u64, status: impl FnOnce() -> String) {
+    pub(crate) fn update(&mut self, done: u64, status: impl FnOnce() -> String) {
         if let Some(bar) = &self.bar {
             bar.set_position(done);
             bar.set_message(status());
             return;
         }
         let now = host::now();
-        if now - self.printed >= LINE_INTERVAL {
-            self.printed = now;
-            let of = self.total.map(|total| format!(" of {total}")).unwrap_or_default();
-            output::note(format!("{done}{of} {}: {}", self.what, status()));
+        if now - self.last_printed_at >= LINE_INTERVAL {
+            self.last_printed_at = now;
+            let total_suffix = self.total.map(|total| format!(" of {total}")).unwrap_or_default();
+            output::print_diagnostic(format!("{done}{total_suffix} {}: {}", self.unit_name, status()));
         }
     }
 
     /// Prints a line immediately, above the progress bar if there is one.
-    pub(crate) fn line(&self, text: &str) {
+    pub(crate) fn print_line(&self, text: &str) {
         match &self.bar {
             Some(bar) => bar.println(text),
-            None => output::note(text),
+            None => output::print_diagnostic(text),
         }
     }
 }
 
-impl Drop for Progress {
+impl Drop for ProgressDisplay {
     fn drop(&mut self) {
         if let Some(bar) = &self.bar {
             bar.finish_and_clear();
@@ -66,7 +66,7 @@ impl Drop for Progress {
     }
 }
 
-fn bar(total: Option<u64>) -> ProgressBar {
+fn new_progress_bar(total: Option<u64>) -> ProgressBar {
     let (bar, template) = match total {
         Some(total) => (ProgressBar::new(total), "[{elapsed}] {bar:24} {pos}/{len} {msg}"),
         None => (ProgressBar::no_length(), "{spinner} [{elapsed}] {pos} {msg}"),

@@ -3,48 +3,61 @@
 use std::path::Path;
 
 use sojourn_sim::drill::{Drill, Verdict};
-use sojourn_sim::report::{DrillStory, drill_page};
+use sojourn_sim::report::{DrillSummary, render_drill_page};
 
 use crate::cli::args::DrillArgs;
-use crate::cli::batch::{Event, Progress, for_each};
+use crate::cli::batch::{BatchEvent, ProgressDisplay, run_in_parallel};
 use crate::cli::error::CliError;
 use crate::cli::{host, output, panics};
 
 /// Runs the drill once per seed, prints the verdict, and writes an HTML report if requested.
 pub(crate) fn run(args: &DrillArgs) -> Result<(), CliError> {
-    let drill = read(&args.file)?;
-    panics::silence();
-    let (mut verdict, mut done) = (Verdict::default(), 0);
-    let mut progress = Progress::new("runs", Some(args.seeds), false);
+    let drill = load_drill(&args.file)?;
+    panics::install_quiet_hook();
+    let mut verdict = Verdict::default();
+    let mut done = 0;
+    let mut progress = ProgressDisplay::new("runs", Some(args.seeds), false);
     let end = args.seed_base.saturating_add(args.seeds);
     let work = |seed| {
         let plan = drill.plan(seed);
         sojourn_sim::run(&plan, true).map(|outcome| (plan, outcome))
     };
-    for_each(args.seed_base..end, args.jobs.map_or_else(host::cores, usize::from), work, |event| {
-        if let Event::Done(seed, result) = event {
-            done += 1;
-            match result {
-                Ok((plan, outcome)) => verdict.add(&plan, &outcome),
-                Err(error) => verdict.add_unfinished(seed, &error),
+    run_in_parallel(
+        args.seed_base..end,
+        args.jobs.map_or_else(host::core_count, usize::from),
+        work,
+        |event| {
+            if let BatchEvent::Done(seed, result) = event {
+                done += 1;
+                match result {
+                    Ok((plan, outcome)) => verdict.record_run(&plan, &outcome),
+                    Err(error) => verdict.record_unfinished_run(seed, &error),
+                }
             }
-        }
-        progress.show(done, || drill.name().to_owned());
-        true
-    });
+            progress.update(done, || drill.name().to_owned());
+            true
+        },
+    );
     drop(progress);
-    output::line(format!("{}\n", drill.name()));
-    let told = verdict.lines(&drill.plan(args.seed_base));
-    output::lines(told.clone());
+    output::print_line(format!("{}\n", drill.name()));
+    let verdict_lines = verdict.summary_lines(&drill.plan(args.seed_base));
+    output::print_lines(verdict_lines.clone());
     if let Some(path) = &args.report {
-        let story = DrillStory { name: drill.name(), verdict: &told };
-        write_report(path, &args.file, &drill, verdict.failed_seed().unwrap_or(args.seed_base), &story)?;
+        let summary = DrillSummary { name: drill.name(), verdict_lines: &verdict_lines };
+        write_report(
+            path,
+            &args.file,
+            &drill,
+            verdict.first_failed_seed().unwrap_or(args.seed_base),
+            &summary,
+        )?;
     }
-    judge(&verdict)
+    fail_on_violation(&verdict)
 }
 
-fn read(path: &Path) -> Result<Drill, CliError> {
-    let text = std::fs::read_to_string(path).map_err(|error| CliError::file("cannot read", path, error))?;
+fn load_drill(path: &Path) -> Result<Drill, CliError> {
+    let text =
+        std::fs::read_to_string(path).map_err(|error| CliError::for_file("cannot read", path, error))?;
     Drill::parse(&text).map_err(|error| CliError::Usage(format!("{}: {error}", path.display())))
 }
 
@@ -53,18 +66,20 @@ fn write_report(
     file: &Path,
     drill: &Drill,
     seed: u64,
-    story: &DrillStory<'_>,
+    summary: &DrillSummary<'_>,
 ) -> Result<(), CliError> {
     // Timelines are not retained across seeds, so repeat the run. It is deterministic.
     let plan = drill.plan(seed);
-    let outcome = sojourn_sim::run(&plan, true).map_err(|error| CliError::Broken(error.to_string()))?;
+    let outcome = sojourn_sim::run(&plan, true).map_err(|error| CliError::CheckFailed(error.to_string()))?;
     let replay = format!("sojourn-sim drill {} --seeds 1 --seed-base {seed}", file.display());
-    super::report::keep(path, &drill_page(&plan, &outcome, &replay, story))
+    super::report::save_page(path, &render_drill_page(&plan, &outcome, &replay, summary))
 }
 
-fn judge(verdict: &Verdict) -> Result<(), CliError> {
-    match verdict.failed_seed() {
-        Some(seed) => Err(CliError::Broken(format!("an invariant was violated, first with seed {seed}"))),
+fn fail_on_violation(verdict: &Verdict) -> Result<(), CliError> {
+    match verdict.first_failed_seed() {
+        Some(seed) => {
+            Err(CliError::CheckFailed(format!("an invariant was violated, first with seed {seed}")))
+        }
         None => Ok(()),
     }
 }

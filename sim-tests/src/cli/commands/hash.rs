@@ -2,12 +2,12 @@
 
 use crate::cli::args::HashArgs;
 use crate::cli::error::CliError;
-use crate::cli::{output, source};
+use crate::cli::{output, plan_source};
 
 /// Runs the plan and prints its trace hash, even if an invariant was violated.
 pub(crate) fn run(args: &HashArgs) -> Result<(), CliError> {
-    let plan = source::plan(&args.plan)?;
-    let outcome = sojourn_sim::run(&plan, false).map_err(|error| CliError::Broken(error.to_string()))?;
-    output::line(format!("{:032x}", outcome.trace_hash));
+    let plan = plan_source::plan_from_args(&args.plan)?;
+    let outcome = sojourn_sim::run(&plan, false).map_err(|error| CliError::CheckFailed(error.to_string()))?;
+    output::print_line(format!("{:032x}", outcome.trace_hash));
     Ok(())
 }

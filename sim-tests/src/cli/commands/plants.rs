@@ -16,12 +16,12 @@ pub(crate) use self::hunt::run;
 #[cfg(feature = "planted-bugs")]
 mod hunt {
     use sojourn_node::injected_bugs::InjectedBug;
+    use sojourn_sim::injected_bugs::{Detection, find_bug, search_for_bug, search_level};
     use sojourn_sim::plan::Level;
-    use sojourn_sim::plants::{Find, find, hunt, level_of};
     use sojourn_sim::scenarios::{self, Scenario};
 
     use super::{CliError, PlantsArgs};
-    use crate::cli::batch::{Event, Progress, for_each};
+    use crate::cli::batch::{BatchEvent, ProgressDisplay, run_in_parallel};
     use crate::cli::output::{self, Table};
     use crate::cli::{host, panics};
 
@@ -30,69 +30,81 @@ mod hunt {
 
     /// Searches for every injected bug, or for the one named by `--only`, and prints a table of the results.
     pub(crate) fn run(args: &PlantsArgs) -> Result<(), CliError> {
-        let plants = match &args.only {
-            Some(name) => vec![find(name)?],
+        let bugs = match &args.only {
+            Some(name) => vec![find_bug(name)?],
             None => InjectedBug::ALL.to_vec(),
         };
         let scenario = args.scenario.as_deref().map(scenarios::find).transpose()?;
-        panics::silence();
-        let finds = look(&plants, scenario, args);
-        let table = table(&plants, &finds, args);
-        output::lines(if args.markdown { table.markdown() } else { table.render() });
-        let missed: Vec<&str> = plants
+        panics::install_quiet_hook();
+        let detections = search_in_parallel(&bugs, scenario, args);
+        let table = results_table(&bugs, &detections, args);
+        output::print_lines(if args.markdown { table.render_markdown() } else { table.render() });
+        let missed: Vec<&str> = bugs
             .iter()
-            .zip(&finds)
+            .zip(&detections)
             .filter(|(_, find)| find.is_none())
-            .map(|(plant, _)| plant.name())
+            .map(|(bug, _)| bug.name())
             .collect();
         if missed.is_empty() {
             return Ok(());
         }
-        Err(CliError::Broken(format!("injected bugs that were not detected: {}", missed.join(", "))))
+        Err(CliError::CheckFailed(format!("injected bugs that were not detected: {}", missed.join(", "))))
     }
 
-    fn look(plants: &[InjectedBug], scenario: Option<&Scenario>, args: &PlantsArgs) -> Vec<Option<Find>> {
-        let mut finds = vec![None; plants.len()];
-        let mut progress = Progress::new("bugs", Some(plants.len() as u64), false);
+    fn search_in_parallel(
+        bugs: &[InjectedBug],
+        scenario: Option<&Scenario>,
+        args: &PlantsArgs,
+    ) -> Vec<Option<Detection>> {
+        let mut detections = vec![None; bugs.len()];
+        let mut progress = ProgressDisplay::new("bugs", Some(bugs.len() as u64), false);
         let mut done = 0;
-        let jobs = args.jobs.map_or_else(host::cores, usize::from);
+        let jobs = args.jobs.map_or_else(host::core_count, usize::from);
         let work = |index: u64| {
-            let plant = plants[index as usize];
-            hunt(plant, scenario, seeds_max(plant, args))
+            let bug = bugs[index as usize];
+            search_for_bug(bug, scenario, seeds_max(bug, args))
         };
-        for_each(0..plants.len() as u64, jobs, work, |event| {
-            if let Event::Done(index, find) = event {
+        run_in_parallel(0..bugs.len() as u64, jobs, work, |event| {
+            if let BatchEvent::Done(index, detection) = event {
                 done += 1;
-                progress.line(&said(plants[index as usize], find.as_ref()));
-                finds[index as usize] = find;
+                progress.print_line(&result_line(bugs[index as usize], detection.as_ref()));
+                detections[index as usize] = detection;
             }
-            progress.show(done, || "searching".to_owned());
+            progress.update(done, || "searching".to_owned());
             true
         });
-        finds
+        detections
     }
 
-    fn seeds_max(plant: InjectedBug, args: &PlantsArgs) -> u64 {
-        args.seeds_max.unwrap_or(match level_of(plant) {
+    fn seeds_max(bug: InjectedBug, args: &PlantsArgs) -> u64 {
+        args.seeds_max.unwrap_or(match search_level(bug) {
             Level::Core => CORE_SEEDS_MAX,
             Level::Full => FULL_SEEDS_MAX,
         })
     }
 
-    fn said(plant: InjectedBug, find: Option<&Find>) -> String {
-        let found = |find: &Find| format!("detected by {} with seed {}", find.invariant, find.seed);
-        format!("{}: {}", plant.name(), find.map_or_else(|| "not detected".to_owned(), found))
+    fn result_line(bug: InjectedBug, detection: Option<&Detection>) -> String {
+        let describe = |detection: &Detection| {
+            format!("detected by {} with seed {}", detection.invariant, detection.seed)
+        };
+        format!("{}: {}", bug.name(), detection.map_or_else(|| "not detected".to_owned(), describe))
     }
 
-    fn table(plants: &[InjectedBug], finds: &[Option<Find>], args: &PlantsArgs) -> Table {
+    fn results_table(bugs: &[InjectedBug], detections: &[Option<Detection>], args: &PlantsArgs) -> Table {
         let mut table = Table::new(["bug", "description", "level", "detected by", "seeds"]);
-        for (plant, find) in plants.iter().zip(finds) {
-            let level = level_of(*plant).name();
-            let (by, seeds) = match find {
-                Some(find) => (find.invariant.clone(), find.seeds.to_string()),
-                None => ("not detected".to_owned(), format!("more than {}", seeds_max(*plant, args))),
+        for (bug, detection) in bugs.iter().zip(detections) {
+            let level = search_level(*bug).name();
+            let (detected_by, seeds) = match detection {
+                Some(detection) => (detection.invariant.clone(), detection.seeds_tried.to_string()),
+                None => ("not detected".to_owned(), format!("more than {}", seeds_max(*bug, args))),
             };
-            table.row([plant.name().to_owned(), plant.what().to_owned(), level.to_owned(), by, seeds]);
+            table.add_row([
+                bug.name().to_owned(),
+                bug.what().to_owned(),
+                level.to_owned(),
+                detected_by,
+                seeds,
+            ]);
         }
         table
     }

@@ -1,55 +1,55 @@
 //! `sojourn-sim replay`: runs one plan and describes the run in text.
 
-use sojourn_sim::Failing;
+use sojourn_sim::RunFailure;
 use sojourn_sim::plan::Plan;
-use sojourn_sim::prose::{self, Names};
-use sojourn_sim::record::Outcome;
+use sojourn_sim::prose::{self, ClusterNames};
+use sojourn_sim::record::RunOutcome;
 
 use crate::cli::args::ReplayArgs;
 use crate::cli::error::CliError;
-use crate::cli::{output, source};
+use crate::cli::{output, plan_source};
 
 /// Prints the plan, runs it, and reports whether an invariant was violated.
 pub(crate) fn run(args: &ReplayArgs) -> Result<(), CliError> {
-    let plan = source::plan(&args.plan)?;
-    output::lines(prose::plan(&plan));
-    output::line("");
+    let plan = plan_source::plan_from_args(&args.plan)?;
+    output::print_lines(prose::describe_plan(&plan));
+    output::print_line("");
     let outcome = sojourn_sim::run(&plan, args.verbose);
     if let Ok(outcome) = &outcome {
-        tell(&plan, outcome);
+        print_outcome(&plan, outcome);
     }
-    match Failing::of(&plan, &outcome) {
+    match RunFailure::from_result(&plan, &outcome) {
         None => {
-            output::line("PASSED. No invariant was violated.");
+            output::print_line("PASSED. No invariant was violated.");
             Ok(())
         }
-        Some(Failing { invariant, detail }) => {
-            Err(CliError::Broken(format!("seed {} failed: {invariant}: {detail}", plan.seed)))
+        Some(RunFailure { invariant, detail }) => {
+            Err(CliError::CheckFailed(format!("seed {} failed: {invariant}: {detail}", plan.seed)))
         }
     }
 }
 
-fn tell(plan: &Plan, outcome: &Outcome) {
-    let names = Names::new(&plan.shape);
+fn print_outcome(plan: &Plan, outcome: &RunOutcome) {
+    let names = ClusterNames::new(&plan.shape);
     for (at_us, happening) in &outcome.timeline {
-        output::line(prose::happening(*at_us, happening, plan, &names));
+        output::print_line(prose::format_event_line(*at_us, happening, plan, &names));
     }
     for (class, observed) in &outcome.faults {
         let effect = if *observed { "had an effect" } else { "had no effect" };
-        output::line(format!("{}: {effect}", class.name()));
+        output::print_line(format!("{}: {effect}", class.name()));
     }
     let counts = outcome.counts;
-    output::line(format!(
+    output::print_line(format!(
         "{} events in {:.3} simulated seconds; requests: {} succeeded, {} rejected, {} with an unknown \
          result",
-        outcome.happenings,
+        outcome.event_count,
         outcome.simulated_us as f64 / 1e6,
         counts.succeeded,
-        counts.refused,
+        counts.rejected,
         counts.unknown
     ));
-    if outcome.is_held_back {
-        output::lines(prose::held_back(1));
+    if outcome.has_deferred_writes {
+        output::print_lines(prose::ended_early_note(1));
     }
-    output::line(format!("trace hash {:032x}", outcome.trace_hash));
+    output::print_line(format!("trace hash {:032x}", outcome.trace_hash));
 }

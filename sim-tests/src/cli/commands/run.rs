@@ -1,68 +1,81 @@
 //! `sojourn-sim run`: simulates many seeds in parallel.
 
 use sojourn_sim::plan::has_redis_workload;
-use sojourn_sim::prose::count;
+use sojourn_sim::prose::pluralize;
 
 use crate::cli::args::RunArgs;
-use crate::cli::batch::{Event, Progress, Tally, for_each};
+use crate::cli::batch::{BatchEvent, BatchStats, ProgressDisplay, run_in_parallel};
 use crate::cli::error::CliError;
-use crate::cli::{host, output, panics, source};
+use crate::cli::{host, output, panics, plan_source};
 
 const SEEDS_DEFAULT: u64 = 1_000;
 
 /// Runs the seeds and prints a summary of the results.
 pub(crate) fn run(args: &RunArgs) -> Result<(), CliError> {
     let scenario = args.scenario.as_deref();
-    let level = source::level(args.level, scenario);
+    let level = plan_source::resolve_level(args.level, scenario);
     // Generate one plan first, so that an invalid scenario is one usage error instead of a failure of every
     // seed.
-    source::drawn(args.seed_base, level, scenario)?;
-    panics::silence();
+    plan_source::plan_from_seed(args.seed_base, level, scenario)?;
+    panics::install_quiet_hook();
     let total = if args.until_failure { args.seeds } else { Some(args.seeds.unwrap_or(SEEDS_DEFAULT)) };
     let end = total.map_or(u64::MAX, |seeds| args.seed_base.saturating_add(seeds));
-    let mut tally = Tally::new(level, args.scenario.clone());
-    let mut progress = Progress::new("seeds", total, args.plain);
+    let mut stats = BatchStats::new(level, args.scenario.clone());
+    let mut progress = ProgressDisplay::new("seeds", total, args.plain);
     let work = |seed| {
-        let plan =
-            source::drawn(seed, level, scenario).map_err(|error| sojourn_sim::RunError(error.to_string()))?;
+        let plan = plan_source::plan_from_seed(seed, level, scenario)
+            .map_err(|error| sojourn_sim::RunError(error.to_string()))?;
         sojourn_sim::run(&plan, false).map(|outcome| (plan, outcome))
     };
-    for_each(args.seed_base..end, args.jobs.map_or_else(host::cores, usize::from), work, |event| {
-        if let Event::Done(seed, result) = event
-            && let Some(line) = tally.add(seed, &result)
-        {
-            progress.line(&line);
-        }
-        let real = progress.real();
-        progress.show(tally.seeds, || tally.status(real));
-        !args.until_failure || tally.failures.is_empty()
-    });
-    let real = progress.real();
+    run_in_parallel(
+        args.seed_base..end,
+        args.jobs.map_or_else(host::core_count, usize::from),
+        work,
+        |event| {
+            if let BatchEvent::Done(seed, result) = event
+                && let Some(line) = stats.record_run(seed, &result)
+            {
+                progress.print_line(&line);
+            }
+            let elapsed = progress.elapsed();
+            progress.update(stats.seed_count, || stats.status_line(elapsed));
+            !args.until_failure || stats.failures.is_empty()
+        },
+    );
+    let elapsed = progress.elapsed();
     drop(progress);
-    output::lines(tally.summary(real));
-    verdict(args, &tally)
+    output::print_lines(stats.summary_lines(elapsed));
+    check_failures_and_coverage(args, &stats)
 }
 
-fn verdict(args: &RunArgs, tally: &Tally) -> Result<(), CliError> {
-    if !tally.failures.is_empty() {
-        let failed = tally.failures.len();
-        return Err(CliError::Broken(format!("{failed} of {} failed", count(tally.seeds, "seed"))));
+fn check_failures_and_coverage(args: &RunArgs, stats: &BatchStats) -> Result<(), CliError> {
+    if !stats.failures.is_empty() {
+        let failed = stats.failures.len();
+        return Err(CliError::CheckFailed(format!(
+            "{failed} of {} failed",
+            pluralize(stats.seed_count, "seed")
+        )));
     }
     if !args.require_coverage {
         return Ok(());
     }
-    let missing: Vec<&str> = tally.coverage.missing(tally.level).map(|class| class.name()).collect();
+    let missing: Vec<&str> =
+        stats.coverage.uncovered_classes(stats.level).map(|class| class.name()).collect();
     if !missing.is_empty() {
-        return Err(CliError::Broken(format!(
+        return Err(CliError::CheckFailed(format!(
             "fault kinds that never had an effect: {}",
             missing.join(", ")
         )));
     }
-    let missing: Vec<&str> = tally.coverage.missing_redis(tally.level).map(|class| class.name()).collect();
-    let has_redis_clients =
-        has_redis_workload(&source::drawn(args.seed_base, tally.level, args.scenario.as_deref())?);
+    let missing: Vec<&str> =
+        stats.coverage.classes_without_redis_writes(stats.level).map(|class| class.name()).collect();
+    let has_redis_clients = has_redis_workload(&plan_source::plan_from_seed(
+        args.seed_base,
+        stats.level,
+        args.scenario.as_deref(),
+    )?);
     if has_redis_clients && !missing.is_empty() {
-        return Err(CliError::Broken(format!(
+        return Err(CliError::CheckFailed(format!(
             "no Redis write was acknowledged during these fault kinds: {}",
             missing.join(", ")
         )));

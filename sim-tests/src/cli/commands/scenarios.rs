@@ -9,8 +9,8 @@ use crate::cli::output::{self, Table};
 pub(crate) fn run() -> Result<(), CliError> {
     let mut table = Table::new(["scenario", "description"]);
     for scenario in scenarios::all() {
-        table.row([scenario.name.to_owned(), scenario.sentence.to_owned()]);
+        table.add_row([scenario.name.to_owned(), scenario.description.to_owned()]);
     }
-    output::lines(table.render());
+    output::print_lines(table.render());
     Ok(())
 }

@@ -2,54 +2,63 @@
 
 use std::path::{Path, PathBuf};
 
-use sojourn_sim::Failing;
+use sojourn_sim::RunFailure;
 use sojourn_sim::plan::Plan;
-use sojourn_sim::prose::{self, count};
-use sojourn_sim::shrink::{Shrunk, shrink};
+use sojourn_sim::prose::{self, pluralize};
+use sojourn_sim::shrink::{ShrinkResult, shrink};
 
 use crate::cli::args::ShrinkArgs;
-use crate::cli::batch::Progress;
+use crate::cli::batch::ProgressDisplay;
 use crate::cli::error::CliError;
-use crate::cli::{output, panics, source};
+use crate::cli::{output, panics, plan_source};
 
 /// Shrinks the plan, writes the result to a file, and prints a description of it.
 pub(crate) fn run(args: &ShrinkArgs) -> Result<(), CliError> {
-    let plan = source::plan(&args.plan)?;
-    panics::silence();
-    let Some(failing) = failing(&plan) else {
+    let plan = plan_source::plan_from_args(&args.plan)?;
+    panics::install_quiet_hook();
+    let Some(failing) = run_and_get_failure(&plan) else {
         return Err(CliError::Usage(format!("seed {} passes, so there is nothing to shrink", plan.seed)));
     };
-    output::line(format!("seed {} failed: {}: {}", plan.seed, failing.invariant, failing.detail));
+    output::print_line(format!("seed {} failed: {}: {}", plan.seed, failing.invariant, failing.detail));
     let path = args.out.clone().unwrap_or_else(|| PathBuf::from(format!("plan-{}.json", plan.seed)));
-    let shrunk = shrunk(plan, &failing.invariant, args.tries);
-    write(&path, &shrunk.plan)?;
-    let how = if shrunk.is_minimal { "nothing more can be removed" } else { "the --tries limit was reached" };
-    output::line(format!("After {}, {how}. The reduced plan:\n", count(shrunk.runs, "run")));
-    output::lines(prose::plan(&shrunk.plan));
-    output::line(format!(
+    let shrunk = shrink_with_progress(plan, &failing.invariant, args.tries);
+    write_plan_file(&path, &shrunk.plan)?;
+    let stop_reason =
+        if shrunk.is_minimal { "nothing more can be removed" } else { "the --tries limit was reached" };
+    output::print_line(format!(
+        "After {}, {stop_reason}. The reduced plan:\n",
+        pluralize(shrunk.runs, "run")
+    ));
+    output::print_lines(prose::describe_plan(&shrunk.plan));
+    output::print_line(format!(
         "\nWrote {}. Replay: {}",
         path.display(),
-        source::stored_replay_command(&path, None)
+        plan_source::replay_command_for_file(&path, None)
     ));
     Ok(())
 }
 
-fn failing(plan: &Plan) -> Option<Failing> {
-    Failing::of(plan, &sojourn_sim::run(plan, false))
+fn run_and_get_failure(plan: &Plan) -> Option<RunFailure> {
+    RunFailure::from_result(plan, &sojourn_sim::run(plan, false))
 }
 
-fn shrunk(plan: Plan, invariant: &str, tries: u64) -> Shrunk {
-    let mut progress = Progress::new("runs", None, false);
-    let run = |candidate: &Plan| failing(candidate).map(|failing| failing.invariant);
-    shrink(plan, invariant, tries, run, |stand| {
-        progress.show(stand.runs, || {
-            let (faults, calls) = (stand.faults as u64, stand.operations as u64);
-            format!("smallest failing plan: {}, {}", count(faults, "fault"), count(calls, "request"))
+fn shrink_with_progress(plan: Plan, invariant: &str, tries: u64) -> ShrinkResult {
+    let mut progress = ProgressDisplay::new("runs", None, false);
+    let run = |candidate: &Plan| run_and_get_failure(candidate).map(|failing| failing.invariant);
+    shrink(plan, invariant, tries, run, |state| {
+        progress.update(state.runs, || {
+            let faults = state.fault_count as u64;
+            let requests = state.operation_count as u64;
+            format!(
+                "smallest failing plan: {}, {}",
+                pluralize(faults, "fault"),
+                pluralize(requests, "request")
+            )
         });
     })
 }
 
-fn write(path: &Path, plan: &Plan) -> Result<(), CliError> {
+fn write_plan_file(path: &Path, plan: &Plan) -> Result<(), CliError> {
     let text = serde_json::to_string_pretty(plan).map_err(|error| CliError::Usage(error.to_string()))?;
-    std::fs::write(path, text).map_err(|error| CliError::file("cannot write", path, error))
+    std::fs::write(path, text).map_err(|error| CliError::for_file("cannot write", path, error))
 }

@@ -4,157 +4,166 @@ use sojourn_node::membership::{Change, NodeState as Member, desired_voters};
 use sojourn_node::session::ReplicaId;
 use sojourn_node::store::SimDisk;
 
-use super::{Backup, Watch, World};
+use super::{DiskBackup, ExpectedEffect, World};
 use crate::core_level::node::Machine;
 use crate::plan::{Fault, NodeId};
-use crate::record::{Happening, LostDisk, NodeState};
+use crate::record::{DiskLoss, NodeState, RunEvent};
 
 /// How long the simulated operator waits before proposing a membership change again.
-pub(super) const ASK_AGAIN_US: u64 = 12_000_000;
+pub(super) const OPERATOR_RETRY_INTERVAL_US: u64 = 12_000_000;
 
 /// How often the simulated operator checks whether a membership change has completed.
-pub(super) const LOOK_AGAIN_US: u64 = 300_000;
+pub(super) const OPERATOR_POLL_INTERVAL_US: u64 = 300_000;
 
 impl World {
-    pub(super) fn act_on_cluster(&mut self, number: usize, fault: &Fault) {
+    pub(super) fn inject_cluster_fault(&mut self, fault_index: usize, fault: &Fault) {
         match fault {
             Fault::RegionLost { region } => {
                 let nodes: Vec<NodeId> = self
                     .nodes
                     .iter()
-                    .filter(|machine| machine.region == usize::from(*region) && !machine.retired)
+                    .filter(|machine| machine.region == usize::from(*region) && !machine.is_retired)
                     .map(|machine| machine.id)
                     .collect();
                 for node in &nodes {
-                    self.destroy(*node);
+                    self.wipe_node(*node);
                     if let Some(machine) = self.machine(*node) {
-                        machine.retired = true;
+                        machine.is_retired = true;
                     }
                 }
-                self.faults.lost.insert(number, nodes);
-                self.observed(number);
+                self.faults.lost_nodes.insert(fault_index, nodes);
+                self.mark_fault_observed(fault_index);
             }
             Fault::AddNode { region } => {
                 let node = self.add_machine(usize::from(*region), 0);
-                self.start(node);
-                self.faults.watched.insert(number, Watch::Up(node));
+                self.start_node(node);
+                self.faults.pending_effects.insert(fault_index, ExpectedEffect::Ready(node));
             }
             Fault::RemoveNode { node } => {
-                self.remove(*node);
-                self.faults.watched.insert(number, Watch::Fenced(*node));
+                self.remove_node(*node);
+                self.faults.pending_effects.insert(fault_index, ExpectedEffect::Fenced(*node));
             }
             Fault::DrainNode { node } | Fault::RetireNode { node } => {
-                self.drain_node(number, *node, matches!(fault, Fault::RetireNode { .. }));
+                self.drain_node(fault_index, *node, matches!(fault, Fault::RetireNode { .. }));
             }
             Fault::ReplaceNode { node } => {
-                self.destroy(*node);
-                self.remove(*node);
-                self.observed(number);
+                self.wipe_node(*node);
+                self.remove_node(*node);
+                self.mark_fault_observed(fault_index);
             }
             Fault::RemovedNodeReturns { node } => {
-                self.remove(*node);
+                self.remove_node(*node);
                 self.cut_power(*node, false);
-                self.faults.watched.insert(number, Watch::Fenced(*node));
+                self.faults.pending_effects.insert(fault_index, ExpectedEffect::Fenced(*node));
             }
             Fault::WipedNode { node } => {
-                self.destroy(*node);
+                self.wipe_node(*node);
                 if let Some(machine) = self.machine(*node) {
-                    machine.fenced = true;
+                    machine.must_be_rejected = true;
                 }
-                self.start(*node);
-                self.faults.watched.insert(number, Watch::Fenced(*node));
+                self.start_node(*node);
+                self.faults.pending_effects.insert(fault_index, ExpectedEffect::Fenced(*node));
             }
-            Fault::ClonedDisk { node } => self.clone_disk(number, *node),
+            Fault::ClonedDisk { node } => self.start_cloned_node(fault_index, *node),
             Fault::BackupRestored { node } => {
                 let Some(machine) = self.machine(*node) else { return };
-                let backup = Backup { node: *node, disk: machine.disk.copy(), known: machine.known.clone() };
-                self.faults.backups.insert(number, backup);
+                let backup = DiskBackup {
+                    node: *node,
+                    disk: machine.disk.copy(),
+                    cluster_state: machine.cluster_state.clone(),
+                };
+                self.faults.backups.insert(fault_index, backup);
             }
-            Fault::Poison { node } => self.faults.poisoner.begin(number, *node),
-            Fault::Overload { region } => self.overload(number, usize::from(*region)),
+            Fault::Poison { node } => self.faults.poisoner.begin(fault_index, *node),
+            Fault::Overload { region } => self.inject_overload(fault_index, usize::from(*region)),
             _ => {}
         }
     }
 
-    pub(super) fn undo_on_cluster(&mut self, number: usize, fault: &Fault) {
+    pub(super) fn revert_cluster_fault(&mut self, fault_index: usize, fault: &Fault) {
         match fault {
             Fault::RegionLost { region } => {
-                for node in self.faults.lost.remove(&number).unwrap_or_default() {
-                    self.remove_lost(node);
-                    let new = self.add_machine(usize::from(*region), 0);
-                    self.start(new);
+                for node in self.faults.lost_nodes.remove(&fault_index).unwrap_or_default() {
+                    self.keep_removing_lost_node(node);
+                    let replacement = self.add_machine(usize::from(*region), 0);
+                    self.start_node(replacement);
                 }
             }
             Fault::DrainNode { .. } | Fault::RetireNode { .. } => {
-                if let Some(replica) = self.faults.drained.remove(&number) {
-                    self.bring_back(replica);
+                if let Some(replica) = self.faults.drained_replicas.remove(&fault_index) {
+                    self.reactivate_replica(replica);
                 }
             }
-            Fault::ReplaceNode { node } => self.join_once_removed(*node),
-            Fault::RemovedNodeReturns { node } => self.start(*node),
+            Fault::ReplaceNode { node } => self.rejoin_after_removal(*node),
+            Fault::RemovedNodeReturns { node } => self.start_node(*node),
             Fault::WipedNode { node } => {
                 if let Some(machine) = self.machine(*node)
-                    && machine.fenced
+                    && machine.must_be_rejected
                 {
-                    machine.fenced = false;
-                    self.remove(*node);
-                    self.join_once_removed(*node);
+                    machine.must_be_rejected = false;
+                    self.remove_node(*node);
+                    self.rejoin_after_removal(*node);
                 }
             }
             Fault::ClonedDisk { .. } => {
-                if let Some(clone) = self.faults.clones.remove(&number) {
+                if let Some(clone) = self.faults.cloned_nodes.remove(&fault_index) {
                     self.cut_power(clone, false);
                     if let Some(machine) = self.machine(clone) {
-                        machine.retired = true;
+                        machine.is_retired = true;
                     }
                 }
             }
             Fault::BackupRestored { node } => {
-                let Some(Backup { disk, known, .. }) = self.faults.backups.remove(&number) else { return };
+                let Some(DiskBackup { disk, cluster_state, .. }) = self.faults.backups.remove(&fault_index)
+                else {
+                    return;
+                };
                 self.cut_power(*node, false);
                 let Some(machine) = self.machine(*node) else { return };
                 machine.disk = disk;
-                machine.known = known;
-                let lost = LostDisk::SinceBackup { fault: number };
-                self.record(Happening::DiskLost { node: *node, lost });
-                self.start(*node);
-                self.faults.watched.insert(number, Watch::Up(*node));
+                machine.cluster_state = cluster_state;
+                let loss = DiskLoss::SinceBackup { fault: fault_index };
+                self.record(RunEvent::DiskDataLost { node: *node, loss });
+                self.start_node(*node);
+                self.faults.pending_effects.insert(fault_index, ExpectedEffect::Ready(*node));
             }
-            Fault::Poison { .. } => self.faults.poisoner.end(number),
+            Fault::Poison { .. } => self.faults.poisoner.end(fault_index),
             _ => {}
         }
     }
 
     /// Cuts a machine's power and wipes its disk. Its backups are discarded, because the machine will rejoin
     /// as a new replica.
-    fn destroy(&mut self, node: NodeId) {
+    fn wipe_node(&mut self, node: NodeId) {
         self.cut_power(node, false);
         self.faults.backups.retain(|_, backup| backup.node != node);
         let Some(machine) = self.machine(node) else { return };
         machine.disk = SimDisk::new();
-        machine.known = None;
-        self.record(Happening::DiskLost { node, lost: LostDisk::All });
+        machine.cluster_state = None;
+        self.record(RunEvent::DiskDataLost { node, loss: DiskLoss::All });
     }
 
     /// Returns a node's replica ID in the committed membership, or `None` if the node is not a member.
     pub(super) fn replica_of(&self, node: NodeId) -> Option<ReplicaId> {
-        let state = self.raft.committed();
-        let mut living = state.nodes.values().filter(|member| member.state != Member::Removed);
-        living.find(|member| self.raft.machine_of(member.replica) == Some(node)).map(|member| member.replica)
+        let state = self.raft.committed_state();
+        let mut members = state.nodes.values().filter(|member| member.state != Member::Removed);
+        members
+            .find(|member| self.raft.node_of_replica(member.replica) == Some(node))
+            .map(|member| member.replica)
     }
 
     /// Removes a node from the membership as an operator would, and retries until the removal is committed.
-    fn remove(&mut self, node: NodeId) {
+    fn remove_node(&mut self, node: NodeId) {
         let Some(replica) = self.replica_of(node) else { return };
         self.remove_replica(replica);
     }
 
     pub(super) fn remove_replica(&mut self, replica: ReplicaId) {
-        if self.raft.has_removed(replica) {
+        if self.raft.was_removed(replica) {
             return;
         }
         self.propose_removal(replica);
-        self.after_us(ASK_AGAIN_US, move |world| world.remove_replica(replica));
+        self.schedule_after_us(OPERATOR_RETRY_INTERVAL_US, move |world| world.remove_replica(replica));
     }
 
     fn propose_removal(&mut self, replica: ReplicaId) {
@@ -163,57 +172,63 @@ impl World {
 
     /// Removes a destroyed node, and keeps doing so for the rest of the run. The node can still become a
     /// member later, if its join proposal was in flight.
-    fn remove_lost(&mut self, node: NodeId) {
+    fn keep_removing_lost_node(&mut self, node: NodeId) {
         if let Some(replica) = self.replica_of(node) {
             self.propose_removal(replica);
         }
-        self.after_us(ASK_AGAIN_US, move |world| world.remove_lost(node));
+        self.schedule_after_us(OPERATOR_RETRY_INTERVAL_US, move |world| world.keep_removing_lost_node(node));
     }
 
     /// Waits until a node's previous replica has been removed, and then starts the node with its empty disk.
-    fn join_once_removed(&mut self, node: NodeId) {
+    fn rejoin_after_removal(&mut self, node: NodeId) {
         if self.replica_of(node).is_some() {
-            self.after_us(LOOK_AGAIN_US, move |world| world.join_once_removed(node));
+            self.schedule_after_us(OPERATOR_POLL_INTERVAL_US, move |world| world.rejoin_after_removal(node));
         } else {
-            self.start(node);
+            self.start_node(node);
         }
     }
 
-    fn clone_disk(&mut self, number: usize, node: NodeId) {
+    fn start_cloned_node(&mut self, fault_index: usize, node: NodeId) {
         let Some(machine) = self.machine(node) else { return };
-        let (disk, known, region) = (machine.disk.copy(), machine.known.clone(), machine.region);
+        let disk = machine.disk.copy();
+        let cluster_state = machine.cluster_state.clone();
+        let region = machine.region;
         let clone = self.add_machine(region, 0);
         let Some(machine) = self.machine(clone) else { return };
         machine.disk = disk;
-        machine.known = known;
-        machine.fenced = true;
-        self.faults.clones.insert(number, clone);
-        self.start(clone);
-        self.faults.watched.insert(number, Watch::Fenced(clone));
+        machine.cluster_state = cluster_state;
+        machine.must_be_rejected = true;
+        self.faults.cloned_nodes.insert(fault_index, clone);
+        self.start_node(clone);
+        self.faults.pending_effects.insert(fault_index, ExpectedEffect::Fenced(clone));
     }
 
     /// Records that `accepted_by` accepted a link from `node`, which it should have rejected.
-    pub(in crate::core_level) fn fenced_let_in(&mut self, node: NodeId, by: NodeId) {
-        self.trace(&("let in", node, by));
-        self.record(Happening::FencingFailed { node });
+    pub(in crate::core_level) fn record_fencing_failure(&mut self, node: NodeId, accepted_by: NodeId) {
+        self.trace(&("let in", node, accepted_by));
+        self.record(RunEvent::FencingFailed { node });
     }
 
     /// Returns the nodes that still run after their removal, or that serve although the cluster must reject
     /// them.
-    pub(in crate::core_level) fn unfenced(&self) -> Vec<NodeId> {
+    pub(in crate::core_level) fn unfenced_nodes(&self) -> Vec<NodeId> {
         let is_removed = |machine: &Machine| {
-            machine.run.as_ref().is_some_and(|run| self.raft.has_removed(run.shared.me.replica))
+            machine
+                .running
+                .as_ref()
+                .is_some_and(|running| self.raft.was_removed(running.context.origin.replica))
         };
-        let is_unfenced =
-            |machine: &&Machine| is_removed(machine) || machine.fenced && machine.state == NodeState::Up;
+        let is_unfenced = |machine: &&Machine| {
+            is_removed(machine) || machine.must_be_rejected && machine.state == NodeState::Up
+        };
         self.nodes.iter().filter(is_unfenced).map(|machine| machine.id).collect()
     }
 
     /// Returns whether a majority of the voters would survive the loss of `region`. Without that majority,
     /// the membership could never be repaired.
     pub(super) fn can_lose_region(&self, region: usize) -> bool {
-        let voters = desired_voters(&self.raft.committed().nodes, 5);
-        let machines = voters.iter().filter_map(|voter| self.raft.machine_of(*voter));
+        let voters = desired_voters(&self.raft.committed_state().nodes, 5);
+        let machines = voters.iter().filter_map(|voter| self.raft.node_of_replica(*voter));
         let lost = machines.filter(|node| {
             self.nodes.get(usize::from(node.0)).is_none_or(|machine| machine.region == region)
         });

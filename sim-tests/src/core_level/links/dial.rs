@@ -6,130 +6,147 @@ use sojourn_node::replication::{check_hello, hello};
 use sojourn_node::session::ReplicaId;
 use sojourn_proto::replication::v1 as pb;
 
-use super::{Conn, End, Frame};
+use super::{ConnectionEnd, Frame, LinkConnection};
 use crate::core_level::layout;
-use crate::core_level::node::at_address;
+use crate::core_level::node::parse_node_address;
 use crate::core_level::world::World;
 use crate::plan::{Fault, NodeId};
 
 /// A link that lasted at least this long resets the dial backoff to its minimum.
-const STABLE_US: u64 = 10_000_000;
+const STABLE_LINK_US: u64 = 10_000_000;
 
 impl World {
     /// Starts one dialer for each member that the node is not dialing yet.
-    pub(in crate::core_level) fn follow_membership(&mut self, at: (NodeId, u64)) {
-        let Some(run) = self.running(at) else { return };
-        let membership = run.shared.membership();
-        let me = run.shared.me.replica;
-        let wait_ms = run.shared.config.reconnect_ms_min;
+    pub(in crate::core_level) fn dial_new_members(&mut self, process: (NodeId, u64)) {
+        let Some(running) = self.running_node(process) else { return };
+        let membership = running.context.membership();
+        let me = running.context.origin.replica;
+        let wait_ms = running.context.config.reconnect_ms_min;
         for node in membership.nodes.values() {
-            let dial = node.replica != me && node.state != NodeState::Removed;
-            let Some(run) = self.running(at) else { return };
-            if dial && !run.dialled.contains_key(&node.replica) {
-                run.dialled.insert(node.replica, wait_ms);
-                self.dial(at, node.replica);
+            let should_dial = node.replica != me && node.state != NodeState::Removed;
+            let Some(running) = self.running_node(process) else { return };
+            if should_dial && !running.dial_backoff_ms.contains_key(&node.replica) {
+                running.dial_backoff_ms.insert(node.replica, wait_ms);
+                self.dial(process, node.replica);
             }
         }
     }
 
-    fn dial(&mut self, at: (NodeId, u64), peer: ReplicaId) {
-        let Some(run) = self.running(at) else { return };
-        if run.links.contains_key(&peer) {
-            run.accepted.insert(peer);
+    fn dial(&mut self, process: (NodeId, u64), peer: ReplicaId) {
+        let Some(running) = self.running_node(process) else { return };
+        if running.links.contains_key(&peer) {
+            running.accepted_peers.insert(peer);
             return;
         }
-        let membership = run.shared.membership();
-        let (me, timeout_ms) = (run.shared.me, run.shared.config.connect_timeout_ms);
+        let membership = running.context.membership();
+        let me = running.context.origin;
+        let timeout_ms = running.context.config.connect_timeout_ms;
         let node = membership.nodes.get(&peer).filter(|node| node.state != NodeState::Removed);
         let Some(node) = node else { return };
-        let Some(to) = at_address(&node.address) else { return };
+        let Some(to) = parse_node_address(&node.address) else { return };
         let Some(machine) = self.machine(to) else { return };
-        let far = End::new(machine.at());
-        self.conns_opened += 1;
-        let conn = self.conns_opened;
-        let ends = [End::new(at), far];
-        let began_us = self.now_us();
-        self.conns.insert(conn, Conn { ends, lanes: Default::default() });
-        self.dials.insert(conn, (peer, began_us));
-        self.send(conn, 0, Frame::Hello(hello(&membership, me)));
+        let remote_end = ConnectionEnd::new(machine.process_id());
+        self.connections_opened += 1;
+        let conn = self.connections_opened;
+        let ends = [ConnectionEnd::new(process), remote_end];
+        let started_us = self.now_us();
+        self.connections.insert(conn, LinkConnection { ends, streams: Default::default() });
+        self.dials.insert(conn, (peer, started_us));
+        self.send_frame(conn, 0, Frame::Hello(hello(&membership, me)));
         // Close the connection if the handshake times out, which also schedules the next attempt.
-        self.after_us_at(at, timeout_ms * 1_000, move |world| {
-            if world.conns.get(&conn).is_some_and(|open| open.end(0).open && open.end(0).link.is_none()) {
-                world.close(conn, 0);
+        self.schedule_on_node(process, timeout_ms * 1_000, move |world| {
+            if world
+                .connections
+                .get(&conn)
+                .is_some_and(|connection| connection.end(0).is_open && connection.end(0).link.is_none())
+            {
+                world.close_connection(conn, 0);
             }
         });
     }
 
     /// Schedules another dial after a connection that this node dialed has closed.
     pub(super) fn redial(&mut self, conn: u64) {
-        let Some((peer, began_us)) = self.dials.remove(&conn) else { return };
-        let Some(at) = self.conns.get(&conn).map(|open| open.end(0).at()) else { return };
-        self.dial_later(at, peer, self.now_us() - began_us);
+        let Some((peer, started_us)) = self.dials.remove(&conn) else { return };
+        let Some(process) = self.connections.get(&conn).map(|connection| connection.end(0).process_id())
+        else {
+            return;
+        };
+        self.dial_with_backoff(process, peer, self.now_us() - started_us);
     }
 
     /// Resumes dialing a peer after the link that the peer had opened has closed.
-    pub(super) fn redial_after_accepted(&mut self, at: (NodeId, u64), peer: ReplicaId) {
-        if self.running(at).is_some_and(|run| run.accepted.remove(&peer)) {
-            self.dial_later(at, peer, STABLE_US);
+    pub(super) fn redial_after_accepted(&mut self, process: (NodeId, u64), peer: ReplicaId) {
+        if self.running_node(process).is_some_and(|running| running.accepted_peers.remove(&peer)) {
+            self.dial_with_backoff(process, peer, STABLE_LINK_US);
         }
     }
 
-    fn dial_later(&mut self, at: (NodeId, u64), peer: ReplicaId, lasted_us: u64) {
-        let Some(run) = self.running(at) else { return };
-        let (min_ms, max_ms) = (run.shared.config.reconnect_ms_min, run.shared.config.reconnect_ms_max);
-        let Some(wait_ms) = run.dialled.get_mut(&peer) else { return };
-        if lasted_us >= STABLE_US {
+    fn dial_with_backoff(&mut self, process: (NodeId, u64), peer: ReplicaId, link_duration_us: u64) {
+        let Some(running) = self.running_node(process) else { return };
+        let min_ms = running.context.config.reconnect_ms_min;
+        let max_ms = running.context.config.reconnect_ms_max;
+        let Some(wait_ms) = running.dial_backoff_ms.get_mut(&peer) else { return };
+        if link_duration_us >= STABLE_LINK_US {
             *wait_ms = min_ms;
         }
-        let this_ms = *wait_ms;
-        *wait_ms = (this_ms * 2).min(max_ms);
-        let jittered_ms = self.rng.random_range(this_ms / 2..=this_ms);
-        self.after_us_at(at, jittered_ms * 1_000, move |world| world.dial(at, peer));
+        let backoff_ms = *wait_ms;
+        *wait_ms = (backoff_ms * 2).min(max_ms);
+        let jittered_ms = self.rng.random_range(backoff_ms / 2..=backoff_ms);
+        self.schedule_on_node(process, jittered_ms * 1_000, move |world| world.dial(process, peer));
     }
 
     /// Returns whether a node with this view of the membership may accept a link from a fenced caller. That
     /// is allowed while the caller's removal is not committed, or has not reached the node.
-    fn is_excused(&self, caller: NodeId, replica: ReplicaId, membership: &Membership) -> bool {
-        let state = self.raft.committed();
-        let is_gone = state.nodes.get(&replica).is_some_and(|member| member.state == layout::GONE);
-        let is_heard = membership.nodes.get(&replica).is_none_or(|member| member.state == layout::GONE);
-        let returns = |fault: &Fault| matches!(fault, Fault::RemovedNodeReturns { node } if *node == caller);
-        let is_removed = self.plan.faults.iter().any(|planned| returns(&planned.fault));
-        if is_gone { !is_heard } else { is_removed }
+    fn may_accept_fenced_peer(&self, caller: NodeId, replica: ReplicaId, membership: &Membership) -> bool {
+        let state = self.raft.committed_state();
+        let is_removal_committed =
+            state.nodes.get(&replica).is_some_and(|member| member.state == layout::REMOVED);
+        let is_removal_known =
+            membership.nodes.get(&replica).is_none_or(|member| member.state == layout::REMOVED);
+        let is_return_of_caller =
+            |fault: &Fault| matches!(fault, Fault::RemovedNodeReturns { node } if *node == caller);
+        let is_removal_planned = self.plan.faults.iter().any(|planned| is_return_of_caller(&planned.fault));
+        if is_removal_committed { !is_removal_known } else { is_removal_planned }
     }
 
     /// Handles the peer's `Hello` frame: authenticates the peer, and then opens or closes the link.
-    pub(super) fn greet(&mut self, conn: u64, side: usize, first: pb::Frame) {
-        let Some(open) = self.conns.get(&conn) else { return };
-        let (at, from) = (open.end(side).at(), open.end(side ^ 1).node);
-        let Some(run) = self.nodes.get(usize::from(at.0.0)).and_then(|machine| machine.run.as_ref()) else {
-            return self.close(conn, side);
+    pub(super) fn handle_hello(&mut self, conn: u64, side: usize, hello_frame: pb::Frame) {
+        let Some(connection) = self.connections.get(&conn) else { return };
+        let process = connection.end(side).process_id();
+        let from = connection.end(side ^ 1).node;
+        let Some(running) =
+            self.nodes.get(usize::from(process.0.0)).and_then(|machine| machine.running.as_ref())
+        else {
+            return self.close_connection(conn, side);
         };
-        let (membership, me) = (run.shared.membership(), run.shared.me);
+        let membership = running.context.membership();
+        let me = running.context.origin;
         let Some(caller) = self.nodes.get(usize::from(from.0)) else { return };
         let identity = sojourn_node::security::PeerIdentity::Node {
             name: caller.name.clone(),
             region: caller.region_name.clone(),
         };
         // The frame may come from an earlier process of the caller, which was not fenced.
-        let fenced = caller.fenced && caller.life == open.end(side ^ 1).at().1;
-        let dialled = self.dials.get(&conn).map(|(peer, _)| *peer);
-        match check_hello(&membership, me.replica, Some(first), &identity) {
-            Ok(peer) if side == 1 || dialled == Some(peer.replica) => {
-                let is_excused = self.is_excused(from, peer.replica, &membership);
+        let must_be_rejected =
+            caller.must_be_rejected && caller.generation == connection.end(side ^ 1).process_id().1;
+        let dialed_peer = self.dials.get(&conn).map(|(peer, _)| *peer);
+        match check_hello(&membership, me.replica, Some(hello_frame), &identity) {
+            Ok(peer) if side == 1 || dialed_peer == Some(peer.replica) => {
+                let is_excused = self.may_accept_fenced_peer(from, peer.replica, &membership);
                 let node = membership.nodes.get(&peer.replica);
                 let is_removed = node.is_some_and(|node| node.state == NodeState::Removed);
-                if is_removed || fenced && !is_excused {
-                    self.fenced_let_in(from, at.0);
+                if is_removed || must_be_rejected && !is_excused {
+                    self.record_fencing_failure(from, process.0);
                 }
                 if side == 1 {
-                    self.send(conn, 1, Frame::Hello(hello(&membership, me)));
+                    self.send_frame(conn, 1, Frame::Hello(hello(&membership, me)));
                 }
-                self.register(conn, side, peer);
+                self.register_link(conn, side, peer);
             }
-            refused => {
-                self.trace(&("refused", at, from, format!("{refused:?}")));
-                self.close(conn, side);
+            rejection => {
+                self.trace(&("refused", process, from, format!("{rejection:?}")));
+                self.close_connection(conn, side);
             }
         }
     }

@@ -2,8 +2,8 @@
 //! they break.
 
 mod dial;
-mod lane;
-mod take;
+mod receive;
+mod stream;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -16,12 +16,12 @@ use sojourn_node::replication::core::{Event, Message};
 use sojourn_node::session::Origin;
 use sojourn_proto::replication::v1 as pb;
 
-use self::lane::Lane;
+use self::stream::FrameStream;
 use super::faults::is_poisoned;
 use super::node::OpenLink;
 use super::world::World;
 use crate::plan::NodeId;
-use crate::record::Happening;
+use crate::record::RunEvent;
 
 /// A unit of data sent over a connection.
 pub(super) enum Frame {
@@ -29,171 +29,186 @@ pub(super) enum Frame {
     Batch(Bytes),
     Message(Message),
     /// The sender closed the connection.
-    End,
+    Close,
 }
 
 /// A connection between two nodes. Side 0 dialed and side 1 accepted. `streams[s]` carries the frames that
 /// side `s` sends.
-pub(super) struct Conn {
-    ends: [End; 2],
-    lanes: [Lane; 2],
+pub(super) struct LinkConnection {
+    ends: [ConnectionEnd; 2],
+    streams: [FrameStream; 2],
 }
 
 /// One node's end of a connection.
-struct End {
+struct ConnectionEnd {
     node: NodeId,
-    life: u64,
-    open: bool,
-    link: Option<EndLink>,
+    generation: u64,
+    is_open: bool,
+    link: Option<EstablishedLink>,
     inbox: VecDeque<Frame>,
     /// Whether the engine is applying a batch. Later frames wait in `inbox` until it finishes.
-    busy: bool,
+    is_applying_batch: bool,
 }
 
 /// The link state of one connection end, once the handshake has identified the peer.
-struct EndLink {
+struct EstablishedLink {
     peer: Origin,
     id: u64,
     encoder: Encoder,
     decoder: Decoder,
 }
 
-impl Conn {
-    fn end(&self, side: usize) -> &End {
+impl LinkConnection {
+    fn end(&self, side: usize) -> &ConnectionEnd {
         &self.ends[side & 1]
     }
 
-    fn end_mut(&mut self, side: usize) -> &mut End {
+    fn end_mut(&mut self, side: usize) -> &mut ConnectionEnd {
         &mut self.ends[side & 1]
     }
 }
 
-impl End {
-    fn new((node, life): (NodeId, u64)) -> Self {
-        Self { node, life, open: true, link: None, inbox: VecDeque::new(), busy: false }
+impl ConnectionEnd {
+    fn new((node, generation): (NodeId, u64)) -> Self {
+        Self { node, generation, is_open: true, link: None, inbox: VecDeque::new(), is_applying_batch: false }
     }
 
-    fn at(&self) -> (NodeId, u64) {
-        (self.node, self.life)
+    fn process_id(&self) -> (NodeId, u64) {
+        (self.node, self.generation)
     }
 }
 
 impl World {
     /// Encodes entries as the link's next batch, and sends the batch.
     pub(super) fn send_entries(&mut self, conn: u64, side: usize, entries: &[Arc<LogEntry>], relay: bool) {
-        let Some(open) = self.conns.get_mut(&conn) else { return };
-        let (from, to) = (open.end(side).node, open.end(side ^ 1).node);
-        let remote = self.network.is_remote(from, to);
-        let Some(link) = &mut open.end_mut(side).link else { return };
-        let compress_bytes_min = if remote { 512 } else { usize::MAX };
+        let Some(connection) = self.connections.get_mut(&conn) else { return };
+        let from = connection.end(side).node;
+        let to = connection.end(side ^ 1).node;
+        let is_cross_region = self.network.is_cross_region(from, to);
+        let Some(link) = &mut connection.end_mut(side).link else { return };
+        let compress_bytes_min = if is_cross_region { 512 } else { usize::MAX };
         let batch = link.encoder.encode(entries, relay, compress_bytes_min);
         if entries.iter().any(|entry| is_poisoned(&entry.fragment)) {
-            self.record(Happening::PoisonSpread { node: from });
+            self.record(RunEvent::PoisonSpread { node: from });
         }
-        self.send(conn, side, Frame::Batch(batch.into()));
+        self.send_frame(conn, side, Frame::Batch(batch.into()));
     }
 
     /// Opens the link on this side after a successful handshake. If the node already has a link to the peer,
     /// one of the two links is closed.
-    fn register(&mut self, conn: u64, side: usize, peer: Origin) {
-        let Some(open) = self.conns.get(&conn) else { return };
-        let at = open.end(side).at();
-        let Some(run) = self.running(at) else { return };
-        let origin =
-            LinkOrigin { peer, dialer: if side == 0 { run.shared.me.replica } else { peer.replica } };
-        if run.links.get(&peer.replica).is_some_and(|open| !origin.replaces(open.origin)) {
-            return self.close(conn, side);
+    fn register_link(&mut self, connection_id: u64, side: usize, peer: Origin) {
+        let Some(open) = self.connections.get(&connection_id) else { return };
+        let process = open.end(side).process_id();
+        let Some(running) = self.running_node(process) else { return };
+        let origin = LinkOrigin {
+            peer,
+            dialer: if side == 0 { running.context.origin.replica } else { peer.replica },
+        };
+        if running.links.get(&peer.replica).is_some_and(|open| !origin.replaces(open.origin)) {
+            return self.close_connection(connection_id, side);
         }
-        run.links_opened += 1;
-        let (id, me) = (run.links_opened, run.shared.me);
-        let partition_count = run.shared.engine.config().partition_count;
-        let older = run.links.insert(peer.replica, OpenLink { id, conn, side, origin });
+        running.links_opened += 1;
+        let id = running.links_opened;
+        let me = running.context.origin;
+        let partition_count = running.context.engine.config().partition_count;
+        let older = running.links.insert(peer.replica, OpenLink { id, connection_id, side, origin });
         let context = |sender| BatchContext { sender, partition_count };
-        let (encoder, decoder) = (Encoder::new(context(me)), Decoder::new(context(peer)));
-        if let Some(open) = self.conns.get_mut(&conn) {
-            open.end_mut(side).link = Some(EndLink { peer, id, encoder, decoder });
+        let encoder = Encoder::new(context(me));
+        let decoder = Decoder::new(context(peer));
+        if let Some(open) = self.connections.get_mut(&connection_id) {
+            open.end_mut(side).link = Some(EstablishedLink { peer, id, encoder, decoder });
         }
-        self.trace(&("linked", at, peer));
-        self.handle(at, Event::Connected { peer, link: id });
+        self.trace(&("linked", process, peer));
+        self.handle_replication_event(process, Event::Connected { peer, link: id });
         if let Some(older) = older {
-            self.close(older.conn, older.side);
+            self.close_connection(older.connection_id, older.side);
         }
     }
 
     /// Closes one side of a connection, and notifies the other side.
-    pub(super) fn close(&mut self, conn: u64, side: usize) {
-        self.send(conn, side, Frame::End);
+    pub(super) fn close_connection(&mut self, conn: u64, side: usize) {
+        self.send_frame(conn, side, Frame::Close);
         self.close_silently(conn, side);
     }
 
     /// Closes one side of a connection without notifying the other side.
     fn close_silently(&mut self, conn: u64, side: usize) {
-        let Some(open) = self.conns.get_mut(&conn) else { return };
-        let end = open.end_mut(side);
-        if !std::mem::replace(&mut end.open, false) {
+        let Some(connection) = self.connections.get_mut(&conn) else { return };
+        let end = connection.end_mut(side);
+        if !std::mem::replace(&mut end.is_open, false) {
             return;
         }
         end.inbox.clear();
-        let (at, link) = (end.at(), end.link.take());
+        let process = end.process_id();
+        let link = end.link.take();
         if let Some(link) = link {
             let peer = link.peer.replica;
             // A newer link to the same peer may have replaced this one, and must stay registered.
-            if let Some(run) = self.running(at)
-                && run.links.get(&peer).is_some_and(|current| current.id == link.id)
+            if let Some(running) = self.running_node(process)
+                && running.links.get(&peer).is_some_and(|current| current.id == link.id)
             {
-                run.links.remove(&peer);
+                running.links.remove(&peer);
             }
-            self.trace(&("unlinked", at, peer));
-            self.handle(at, Event::Disconnected { peer, link: link.id });
-            self.redial_after_accepted(at, peer);
+            self.trace(&("unlinked", process, peer));
+            self.handle_replication_event(process, Event::Disconnected { peer, link: link.id });
+            self.redial_after_accepted(process, peer);
         }
         if side == 0 {
             self.redial(conn);
         }
-        if self.conns.get(&conn).is_some_and(|open| open.ends.iter().all(|end| !end.open)) {
-            self.drop_conn_later(conn);
+        if self
+            .connections
+            .get(&conn)
+            .is_some_and(|connection| connection.ends.iter().all(|end| !end.is_open))
+        {
+            self.schedule_connection_cleanup(conn);
         }
     }
 
     /// Breaks both ends of a connection immediately, and drops the frames in flight.
-    pub(super) fn reset(&mut self, conn: u64) {
-        if let Some(open) = self.conns.get_mut(&conn) {
-            open.lanes.iter_mut().for_each(Lane::clear);
+    pub(super) fn reset_connection(&mut self, conn: u64) {
+        if let Some(connection) = self.connections.get_mut(&conn) {
+            connection.streams.iter_mut().for_each(FrameStream::clear);
         }
         self.close_silently(conn, 0);
         self.close_silently(conn, 1);
     }
 
     /// Closes all connections of a node, as the OS does when a process exits.
-    pub(super) fn hang_up(&mut self, node: NodeId) {
+    pub(super) fn close_node_connections(&mut self, node: NodeId) {
         let Some(machine) = self.machine(node) else { return };
-        let life = machine.life;
-        let ends: Vec<(u64, usize)> = self.ends_of((node, life));
+        let generation = machine.generation;
+        let ends: Vec<(u64, usize)> = self.open_connection_ends((node, generation));
         for (conn, side) in ends {
-            self.send(conn, side, Frame::End);
-            if let Some(open) = self.conns.get_mut(&conn) {
-                open.end_mut(side).open = false;
+            self.send_frame(conn, side, Frame::Close);
+            if let Some(connection) = self.connections.get_mut(&conn) {
+                connection.end_mut(side).is_open = false;
             }
         }
     }
 
-    fn ends_of(&self, at: (NodeId, u64)) -> Vec<(u64, usize)> {
-        let sides = self.conns.iter().flat_map(|(id, conn)| [(*id, 0, conn.end(0)), (*id, 1, conn.end(1))]);
-        sides.filter(|(_, _, end)| end.at() == at && end.open).map(|(id, side, _)| (id, side)).collect()
+    fn open_connection_ends(&self, process: (NodeId, u64)) -> Vec<(u64, usize)> {
+        let sides =
+            self.connections.iter().flat_map(|(id, conn)| [(*id, 0, conn.end(0)), (*id, 1, conn.end(1))]);
+        sides
+            .filter(|(_, _, end)| end.process_id() == process && end.is_open)
+            .map(|(id, side, _)| (id, side))
+            .collect()
     }
 
     /// Returns the IDs of the open connections between two nodes.
-    pub(super) fn conns_between(&self, a: NodeId, b: NodeId) -> Vec<u64> {
-        let between = |conn: &Conn| {
-            let (one, other) = (conn.end(0), conn.end(1));
-            one.open && other.open && [(a, b), (b, a)].contains(&(one.node, other.node))
+    pub(super) fn connections_between(&self, a: NodeId, b: NodeId) -> Vec<u64> {
+        let between = |conn: &LinkConnection| {
+            let one = conn.end(0);
+            let other = conn.end(1);
+            one.is_open && other.is_open && [(a, b), (b, a)].contains(&(one.node, other.node))
         };
-        self.conns.iter().filter(|(_, conn)| between(conn)).map(|(id, _)| *id).collect()
+        self.connections.iter().filter(|(_, conn)| between(conn)).map(|(id, _)| *id).collect()
     }
 
-    fn drop_conn_later(&mut self, conn: u64) {
-        self.after_us(10_000_000, move |world| {
-            world.conns.remove(&conn);
+    fn schedule_connection_cleanup(&mut self, conn: u64) {
+        self.schedule_after_us(10_000_000, move |world| {
+            world.connections.remove(&conn);
         });
     }
 }

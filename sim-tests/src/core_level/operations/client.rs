@@ -10,79 +10,81 @@ use sojourn_node::engine;
 use sojourn_node::replication;
 use sojourn_node::session::{Origin, Partition, ReplicaId, VersionVector};
 
-use super::id::secret_of;
-use super::request::{Request, planned, token as token_of};
-use super::{Sessions, call};
+use super::id::id_to_hash;
+use super::request::{ClientRequest, encode_token, request_for_action};
+use super::{ClientSessions, send_request};
 use crate::core_level::world::World;
-use crate::plan::{Action, Consistency, Durability, NodeId, PlannedOperation, Token};
-use crate::record::{Answer, Happening, IdName, Refusal, Shown};
+use crate::plan::{Action, Consistency, Durability, NodeId, PlannedOperation, TokenChoice};
+use crate::record::{IdVersion, ObservedState, Rejection, RequestResult, RunEvent};
 
-type Me = Weak<Mutex<World>>;
+type WeakWorld = Weak<Mutex<World>>;
 
 /// Spawns a task for each client of the plan. The operations' times are relative to the current time.
 #[allow(clippy::disallowed_methods, reason = "clients are part of the world, not of a node")]
-pub(in crate::core_level) fn run_clients(world: &mut World) {
+pub(in crate::core_level) fn spawn_clients(world: &mut World) {
     let mut by_client: BTreeMap<u16, Vec<(usize, PlannedOperation)>> = BTreeMap::new();
-    for (number, operation) in world.plan.operations.iter().enumerate() {
-        by_client.entry(operation.client).or_default().push((number, *operation));
+    for (operation_index, operation) in world.plan.operations.iter().enumerate() {
+        by_client.entry(operation.client).or_default().push((operation_index, *operation));
     }
-    let began_us = world.now_us();
+    let started_us = world.now_us();
     world.sessions.busy_clients = by_client.len();
     for (_, operations) in by_client {
-        let me = world.weak();
+        let weak_world = world.weak_handle();
         tokio::spawn(async move {
-            for (number, operation) in operations {
-                if wait_until(&me, began_us + operation.at_ms * 1_000).await.is_none() {
+            for (operation_index, operation) in operations {
+                if sleep_until_us(&weak_world, started_us + operation.at_ms * 1_000).await.is_none() {
                     return;
                 }
-                operate(&me, number, operation).await;
+                run_operation(&weak_world, operation_index, operation).await;
             }
-            if let Some(sim) = me.upgrade() {
+            if let Some(sim) = weak_world.upgrade() {
                 sim.lock().sessions.busy_clients -= 1;
             }
         });
     }
 }
 
-async fn wait_until(me: &Me, at_us: u64) -> Option<()> {
-    let at = me.upgrade()?.lock().time.at(at_us);
+async fn sleep_until_us(weak_world: &WeakWorld, at_us: u64) -> Option<()> {
+    let at = weak_world.upgrade()?.lock().time.instant_at(at_us);
     tokio::time::sleep_until(at).await;
     Some(())
 }
 
-async fn operate(me: &Me, number: usize, operation: PlannedOperation) {
-    let Some(sent) = send(me, number, operation, None, false).await else { return };
+async fn run_operation(weak_world: &WeakWorld, operation_index: usize, operation: PlannedOperation) {
+    let Some(sent) = send_operation(weak_world, operation_index, operation, None, false).await else {
+        return;
+    };
     if operation.repeated && operation.action.is_write() {
         // Act like a client that got no response: resend the request to the node that may have applied it.
-        send(me, number, operation, sent.0, true).await;
+        send_operation(weak_world, operation_index, operation, sent.0, true).await;
     }
 }
 
 /// Sends an operation's request and records the result. Returns the node that handled it, or `None` if the
 /// operation was skipped.
-async fn send(
-    me: &Me,
-    number: usize,
+async fn send_operation(
+    weak_world: &WeakWorld,
+    operation_index: usize,
     operation: PlannedOperation,
-    first: Option<NodeId>,
-    again: bool,
+    only_node: Option<NodeId>,
+    is_retry: bool,
 ) -> Option<(Option<NodeId>,)> {
-    let (region, shows, request) = {
-        let sim = me.upgrade()?;
+    let (region, presented_id, request) = {
+        let sim = weak_world.upgrade()?;
         let mut world = sim.lock();
-        let (shows, request) = world.request(number, &operation)?;
-        world.record(Happening::Invoked { operation: number, again, shows });
-        (world.plan.shape.region_of_client(operation.client), shows, request)
+        let (presented_id, request) = world.build_request(operation_index, &operation)?;
+        world.record(RunEvent::RequestSent { operation: operation_index, is_retry, presented_id });
+        (world.plan.shape.region_of_client(operation.client), presented_id, request)
     };
     let timeout = Duration::from_millis(operation.timeout_ms);
-    let (node, answer, token) = call(me, region, first, request, timeout).await;
-    let sim = me.upgrade()?;
+    let (node, result, token) = send_request(weak_world, region, only_node, request, timeout).await;
+    let sim = weak_world.upgrade()?;
     let mut world = sim.lock();
-    world.sessions.told(number, &operation, shows, &answer);
-    if let Some(token) = token.filter(|_| operation.action.is_of_session()) {
-        world.sessions.learn(operation.client, operation.session, &token);
+    world.sessions.apply_result(operation_index, &operation, presented_id, &result);
+    if let Some(token) = token.filter(|_| operation.action.targets_session()) {
+        world.sessions.merge_token(operation.client, operation.session, &token);
     }
-    world.record(Happening::Answered { operation: number, again, answer });
+    world.record(RunEvent::RequestCompleted { operation: operation_index, is_retry, result });
     Some((node,))
 }
 
@@ -94,84 +96,109 @@ impl World {
     /// does not apply.
     fn may_create(&mut self, operation: &PlannedOperation) -> bool {
         let now_us = self.now_us();
-        let first_us = *self.sessions.first_sent_us.entry(operation.session).or_insert(now_us);
-        let lasts_ms = self.plan.shape.absolute_timeout_ms / 2;
-        let over_us = first_us + lasts_ms * 1_000;
-        now_us == first_us || now_us + operation.timeout_ms * 1_000 < over_us
+        let first_us = *self.sessions.first_create_us.entry(operation.session).or_insert(now_us);
+        let window_ms = self.plan.shape.absolute_timeout_ms / 2;
+        let window_end_us = first_us + window_ms * 1_000;
+        now_us == first_us || now_us + operation.timeout_ms * 1_000 < window_end_us
     }
 
     /// Builds an operation's request, with the session ID that it presents. Returns `None` if the operation
     /// must be skipped.
-    fn request(&mut self, number: usize, operation: &PlannedOperation) -> Option<(IdName, Request)> {
+    fn build_request(
+        &mut self,
+        operation_index: usize,
+        operation: &PlannedOperation,
+    ) -> Option<(IdVersion, ClientRequest)> {
         let session = operation.session;
-        let is_sent = match operation.action {
+        let should_send = match operation.action {
             Action::Create => self.may_create(operation),
             _ => self.sessions.created.contains(&session),
         };
-        if !is_sent {
+        if !should_send {
             return None;
         }
         let token = match operation.token {
-            Token::None => None,
-            Token::Own => self.sessions.tokens.get(&(operation.client, session)).cloned(),
-            Token::Newest => self.sessions.newest.get(&session).cloned(),
-            Token::Forged => Some(forged(number)),
+            TokenChoice::None => None,
+            TokenChoice::Own => self.sessions.client_tokens.get(&(operation.client, session)).cloned(),
+            TokenChoice::Newest => self.sessions.newest_tokens.get(&session).cloned(),
+            TokenChoice::Forged => Some(forged_token(operation_index)),
         };
-        let is_of_session = operation.action.is_of_session();
+        let targets_session = operation.action.targets_session();
         // Principals and policies are in the global partition, where the session's token does not apply.
-        let token = token.filter(|_| is_of_session).unwrap_or_default();
-        let own = self.sessions.partition(session);
-        let partition = if is_of_session { own } else { Partition::global(self.plan.shape.partition_count) };
-        let shows = self.sessions.shows(number, operation);
+        let token = token.filter(|_| targets_session).unwrap_or_default();
+        let session_partition = self.sessions.partition(session);
+        let partition = if targets_session {
+            session_partition
+        } else {
+            Partition::global(self.plan.shape.partition_count)
+        };
+        let presented_id = self.sessions.presented_id(operation_index, operation);
         let is_repeated = operation.repeated && operation.action.is_write();
         let options = WriteOptions {
-            consistency: Some(level(operation)),
+            consistency: Some(consistency_level(operation)),
             durability: Some(match operation.durability {
                 Durability::Buffered => engine::Durability::Buffered,
                 Durability::Synced => engine::Durability::Synced,
             }),
-            idempotency_key: if is_repeated { format!("op {number}").into() } else { bytes::Bytes::new() },
-            causal_token: token_of(partition, &token),
+            idempotency_key: if is_repeated {
+                format!("op {operation_index}").into()
+            } else {
+                bytes::Bytes::new()
+            },
+            causal_token: encode_token(partition, &token),
         };
-        let request = Request {
-            target: Target { key: Sessions::key(session), partition, shown: secret_of(shows) },
-            call: planned(operation.action, number, &self.plan.shape, options),
-            revokes: Some(session).filter(|_| operation.action == Action::Revoke),
+        let request = ClientRequest {
+            target: Target { key: ClientSessions::key(session), partition, shown: id_to_hash(presented_id) },
+            kind: request_for_action(operation.action, operation_index, &self.plan.shape, options),
+            revoked_session: Some(session).filter(|_| operation.action == Action::Revoke),
         };
-        Some((shows, request))
+        Some((presented_id, request))
     }
 }
 
-impl Sessions {
+impl ClientSessions {
     /// Returns the session ID that an operation presents. A retry presents the same ID as the first attempt.
-    fn shows(&mut self, number: usize, operation: &PlannedOperation) -> IdName {
-        if !operation.action.shows_id() {
-            return IdName::First;
+    fn presented_id(&mut self, operation_index: usize, operation: &PlannedOperation) -> IdVersion {
+        if !operation.action.presents_id() {
+            return IdVersion::Original;
         }
         let ids = self.ids.entry(operation.session).or_default();
-        *self.shown_by.entry(number).or_insert_with(|| ids.shown(operation.shows))
+        *self.presented_ids.entry(operation_index).or_insert_with(|| ids.select(operation.shows))
     }
 
     /// Updates which sessions exist and which of their IDs are valid, based on an operation's result.
-    fn told(&mut self, number: usize, operation: &PlannedOperation, shows: IdName, answer: &Answer) {
+    fn apply_result(
+        &mut self,
+        operation_index: usize,
+        operation: &PlannedOperation,
+        presented_id: IdVersion,
+        result: &RequestResult,
+    ) {
         let ids = self.ids.entry(operation.session).or_default();
-        match (answer, operation.action) {
-            (Answer::Acknowledged { .. } | Answer::Partly { .. }, Action::Create) => {
-                ids.give(IdName::First);
+        match (result, operation.action) {
+            (RequestResult::Acknowledged { .. } | RequestResult::PartialSuccess { .. }, Action::Create) => {
+                ids.record_issued(IdVersion::Original);
                 self.created.insert(operation.session);
             }
-            (Answer::Acknowledged { .. } | Answer::Partly { .. }, Action::Rotate { .. }) => {
-                ids.give(IdName::Of(number));
+            (
+                RequestResult::Acknowledged { .. } | RequestResult::PartialSuccess { .. },
+                Action::Rotate { .. },
+            ) => {
+                ids.record_issued(IdVersion::FromRotation(operation_index));
             }
-            (Answer::Refused(Refusal::Rotated) | Answer::Read { shown: Shown::Rotated, .. }, _) => {
-                ids.refuse(shows);
+            (
+                RequestResult::Rejected(Rejection::Rotated)
+                | RequestResult::Read { observed: ObservedState::Rotated, .. },
+                _,
+            ) => {
+                ids.record_rejected(presented_id);
             }
             _ => {}
         }
     }
 }
 
-fn level(operation: &PlannedOperation) -> replication::Consistency {
+fn consistency_level(operation: &PlannedOperation) -> replication::Consistency {
     match operation.consistency {
         Consistency::LocalOne => replication::Consistency::LocalOne,
         Consistency::LocalQuorum => replication::Consistency::LocalQuorum,
@@ -182,7 +209,7 @@ fn level(operation: &PlannedOperation) -> replication::Consistency {
 
 /// Returns a token for writes that never happened. Its origin alternates between an existing and a
 /// nonexistent replica.
-fn forged(number: usize) -> VersionVector {
-    let replica = if number.is_multiple_of(2) { ReplicaId(1) } else { ReplicaId(60_000) };
+fn forged_token(operation_index: usize) -> VersionVector {
+    let replica = if operation_index.is_multiple_of(2) { ReplicaId(1) } else { ReplicaId(60_000) };
     crdts::Dot::new(Origin { replica, incarnation: u32::MAX }, 1 << 40).into()
 }

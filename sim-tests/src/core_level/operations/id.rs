@@ -3,20 +3,20 @@
 
 use sojourn_node::session::SecretHash;
 
-use crate::record::IdName;
+use crate::record::IdVersion;
 
 /// Returns the hash that represents a session ID in a record.
-pub(in crate::core_level) fn secret_of(id: IdName) -> SecretHash {
+pub(in crate::core_level) fn id_to_hash(id: IdVersion) -> SecretHash {
     match id {
-        IdName::First => SecretHash::FIRST,
-        IdName::Of(operation) => SecretHash((operation as u128 + 1).to_be_bytes()),
+        IdVersion::Original => SecretHash::FIRST,
+        IdVersion::FromRotation(operation) => SecretHash((operation as u128 + 1).to_be_bytes()),
     }
 }
 
 /// Returns the session ID that a hash represents. This is the inverse of `id_to_hash`.
-pub(super) fn id_of(secret: SecretHash) -> IdName {
+pub(super) fn hash_to_id(secret: SecretHash) -> IdVersion {
     match u128::from_be_bytes(secret.0).checked_sub(1) {
-        None => IdName::First,
-        Some(operation) => IdName::Of(usize::try_from(operation).unwrap_or(usize::MAX)),
+        None => IdVersion::Original,
+        Some(operation) => IdVersion::FromRotation(usize::try_from(operation).unwrap_or(usize::MAX)),
     }
 }

@@ -8,96 +8,106 @@ use sojourn_node::coordinator::{
 use sojourn_node::engine::{Changes, SetChange, Update};
 use sojourn_node::session::{AuthBlock, Partition, Value, ValueKind, VersionVector};
 
-use super::id::secret_of;
-use crate::plan::{Action, BORN, SessionId, Shape, value_of};
-use crate::record::IdName;
+use super::id::id_to_hash;
+use crate::plan::{Action, ClusterShape, INITIAL_ATTRIBUTE, SessionId, value_written_by};
+use crate::record::IdVersion;
 
 /// A client request, as a node receives it.
 #[derive(Clone)]
-pub(in crate::core_level) struct Request {
+pub(in crate::core_level) struct ClientRequest {
     pub(in crate::core_level) target: Target,
-    pub(in crate::core_level) call: Call,
+    pub(in crate::core_level) kind: RequestKind,
     /// The session that this request revokes, if it is a planned revocation. The simulator tracks its
     /// receipt.
-    pub(in crate::core_level) revokes: Option<SessionId>,
+    pub(in crate::core_level) revoked_session: Option<SessionId>,
 }
 
 /// The operation that a request asks the coordinator to perform.
 #[derive(Clone)]
 #[allow(clippy::large_enum_variant, reason = "nearly every call is the large variant")]
-pub(in crate::core_level) enum Call {
+pub(in crate::core_level) enum RequestKind {
     Session(Operation),
     LogOutEverywhere { principal: String, options: WriteOptions },
     EndNamespace(WriteOptions),
 }
 
-impl Request {
+impl ClientRequest {
     pub(super) fn is_write(&self) -> bool {
-        !matches!(self.call, Call::Session(Operation::Read(_)))
+        !matches!(self.kind, RequestKind::Session(Operation::Read(_)))
     }
 }
 
 /// Encodes a version vector as a causal token. An empty vector yields an empty token.
-pub(in crate::core_level) fn token(partition: Partition, vector: &VersionVector) -> Bytes {
+pub(in crate::core_level) fn encode_token(partition: Partition, vector: &VersionVector) -> Bytes {
     if vector.dots.is_empty() { Bytes::new() } else { CausalToken::encode(partition, vector) }
 }
 
 /// Builds a request that creates a session with idle and absolute timeouts of `ttl_ms`.
-pub(in crate::core_level) fn creation(changes: Changes, lasts_ms: u64, options: WriteOptions) -> Call {
-    Call::Session(Operation::Create(CreateSession {
-        idle_timeout_ms: lasts_ms,
-        absolute_timeout_ms: lasts_ms,
-        changes: changed(changes),
+pub(in crate::core_level) fn create_request(
+    changes: Changes,
+    ttl_ms: u64,
+    options: WriteOptions,
+) -> RequestKind {
+    RequestKind::Session(Operation::Create(CreateSession {
+        idle_timeout_ms: ttl_ms,
+        absolute_timeout_ms: ttl_ms,
+        changes: to_session_changes(changes),
         options,
         ..CreateSession::default()
     }))
 }
 
 /// Builds the request for the planned operation with index `operation`.
-pub(super) fn planned(action: Action, operation: usize, shape: &Shape, options: WriteOptions) -> Call {
+pub(super) fn request_for_action(
+    action: Action,
+    operation: usize,
+    shape: &ClusterShape,
+    options: WriteOptions,
+) -> RequestKind {
     let update = |changes| {
         Operation::Update(UpdateSession::new(Update { changes, ..Update::default() }, options.clone()))
     };
-    Call::Session(match action {
+    RequestKind::Session(match action {
         Action::Create => Operation::Create(CreateSession {
             idle_timeout_ms: shape.idle_timeout_ms,
             absolute_timeout_ms: shape.absolute_timeout_ms,
-            changes: changed(set(BORN.into(), operation)),
+            changes: to_session_changes(set_attribute(INITIAL_ATTRIBUTE.into(), operation)),
             options,
             ..CreateSession::default()
         }),
-        Action::Set { field } => update(set(attribute(field), operation)),
+        Action::Set { field } => update(set_attribute(attribute_name(field), operation)),
         Action::Remove { field } => {
-            update(Changes { remove_attributes: vec![attribute(field)], ..Changes::default() })
+            update(Changes { remove_attributes: vec![attribute_name(field)], ..Changes::default() })
         }
         Action::Add { amount } => {
             update(Changes { add_counters: vec![("n".into(), amount.into())], ..Changes::default() })
         }
-        Action::AddMember { member } => update(members(vec![name(member)], Vec::new())),
-        Action::RemoveMember { member } => update(members(Vec::new(), vec![name(member)])),
+        Action::AddMember { member } => update(change_members(vec![member_name(member)], Vec::new())),
+        Action::RemoveMember { member } => update(change_members(Vec::new(), vec![member_name(member)])),
         Action::Login { principal } => {
-            let auth = AuthBlock { principal: name_of(principal).into(), level: 1, ..AuthBlock::default() };
+            let auth =
+                AuthBlock { principal: principal_name(principal).into(), level: 1, ..AuthBlock::default() };
             update(Changes { set_auth: Some(auth), ..Changes::default() })
         }
         Action::Touch => Operation::Touch(TouchSession { options, ..TouchSession::default() }),
         Action::Rotate { grace_ms } => Operation::Rotate(RotateSession {
-            new_id: secret_of(IdName::Of(operation)),
+            new_id: id_to_hash(IdVersion::FromRotation(operation)),
             grace_ms: Some(grace_ms.into()),
             changes: SessionChanges::default(),
             touch: false,
             return_session: false,
-            end_if_replaced: false,
+            revoke_if_replaced: false,
             options,
         }),
         Action::Revoke => Operation::Revoke(RevokeSession {
-            reason: value_of(operation),
+            reason: value_written_by(operation),
             options,
             ..RevokeSession::default()
         }),
         Action::LogOutEverywhere { principal } => {
-            return Call::LogOutEverywhere { principal: name_of(principal), options };
+            return RequestKind::LogOutEverywhere { principal: principal_name(principal), options };
         }
-        Action::EndNamespace => return Call::EndNamespace(options),
+        Action::EndNamespace => return RequestKind::EndNamespace(options),
         Action::Read => Operation::Read(ReadOptions {
             consistency: options.consistency,
             causal_token: options.causal_token,
@@ -106,27 +116,27 @@ pub(super) fn planned(action: Action, operation: usize, shape: &Shape, options: 
     })
 }
 
-fn name_of(principal: u8) -> String {
+fn principal_name(principal: u8) -> String {
     format!("p{principal}")
 }
 
-fn changed(changes: Changes) -> SessionChanges {
+fn to_session_changes(changes: Changes) -> SessionChanges {
     SessionChanges { changes, device: String::new() }
 }
 
-fn set(name: std::sync::Arc<str>, operation: usize) -> Changes {
-    let value = Value { kind: ValueKind::Text, bytes: value_of(operation).into() };
+fn set_attribute(name: std::sync::Arc<str>, operation: usize) -> Changes {
+    let value = Value { kind: ValueKind::Text, bytes: value_written_by(operation).into() };
     Changes { set_attributes: vec![(name, value)], ..Changes::default() }
 }
 
-fn attribute(field: u8) -> std::sync::Arc<str> {
+fn attribute_name(field: u8) -> std::sync::Arc<str> {
     format!("a{field}").into()
 }
 
-fn name(member: u8) -> Bytes {
+fn member_name(member: u8) -> Bytes {
     format!("m{member}").into()
 }
 
-fn members(add: Vec<Bytes>, remove: Vec<Bytes>) -> Changes {
+fn change_members(add: Vec<Bytes>, remove: Vec<Bytes>) -> Changes {
     Changes { change_sets: vec![SetChange { name: "s".into(), add, remove }], ..Changes::default() }
 }

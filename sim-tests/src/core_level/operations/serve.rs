@@ -9,170 +9,193 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use sojourn_node::coordinator::{
-    self, CausalToken, Coordinator, LiveSession, Outcome, Place, PrincipalName, ReadAnswer, ReceiptWait, Stop,
+    self, AttemptError, CausalToken, Coordinator, LiveSession, Outcome, PartitionLocation, PrincipalName,
+    ReadResult, ReceiptWait,
 };
 use sojourn_node::session::{DecodeLimits, Liveness, SessionView, VersionVector};
 use sojourn_node::status::{Failure, Reason};
 
 use super::NAMESPACE;
-use super::id::id_of;
-use super::request::{Call, Request};
-use crate::core_level::node::Shared;
+use super::id::hash_to_id;
+use super::request::{ClientRequest, RequestKind};
+use crate::core_level::node::NodeContext;
 use crate::core_level::world::World;
 use crate::plan::NodeId;
-use crate::record::{Answer, Content, Refusal, Shown};
+use crate::record::{ObservedContent, ObservedState, Rejection, RequestResult};
 
-type Me = Weak<Mutex<World>>;
+type WeakWorld = Weak<Mutex<World>>;
 
 /// The result of a request, with its causal token.
 #[derive(Clone, Debug)]
-pub(super) struct Served {
-    pub(super) answer: Answer,
+pub(super) struct NodeResponse {
+    pub(super) result: RequestResult,
     pub(super) token: Option<VersionVector>,
 }
 
 /// The outcome of a successful request. Each variant contains the encoded causal token.
-enum Done {
-    Read(Shown, Bytes),
+enum RequestSuccess {
+    Read(ObservedState, Bytes),
     Written(Bytes),
     /// A revocation, with its causal token and its receipt token.
     Revoked(Bytes, Bytes),
 }
 
 /// Handles a request on `node`. Returns `None` if the node is not ready or has no replica of the partition.
-pub(super) async fn serve(me: &Me, node: &Shared, request: Request, timeout: Duration) -> Option<Served> {
-    let coordinator = me.upgrade()?.lock().running(node.at())?.coordinator.clone();
-    if coordinator.refuse_if_unready().is_err()
+pub(super) async fn handle_request(
+    weak_world: &WeakWorld,
+    node: &NodeContext,
+    request: ClientRequest,
+    timeout: Duration,
+) -> Option<NodeResponse> {
+    let coordinator = weak_world.upgrade()?.lock().running_node(node.process_id())?.coordinator.clone();
+    if coordinator.check_ready().is_err()
         || !node.engine.is_current()
-        || !node.membership().takes_calls(node.me.replica)
-        || coordinator.place(request.target.partition) != Place::Here
+        || !node.membership().serves_traffic(node.origin.replica)
+        || coordinator.locate_partition(request.target.partition) != PartitionLocation::Here
     {
         return None;
     }
-    let (is_write, revokes) = (request.is_write(), request.revokes);
-    let answered = carry_out(&coordinator, request, Some(timeout));
-    let (answer, token) = match answered.await {
-        Ok(Done::Read(shown, token)) => (Answer::Read { node: node.node, shown }, token),
-        Ok(Done::Written(token)) => (Answer::Acknowledged { node: node.node }, token),
-        Ok(Done::Revoked(token, receipt)) => {
-            if let (Some(session), Some(revocation)) = (revokes, named(&receipt)) {
-                me.upgrade()?.lock().follow_receipt(node.at(), session, revocation);
+    let is_write = request.is_write();
+    let revokes = request.revoked_session;
+    let execution = execute_request(&coordinator, request, Some(timeout));
+    let (result, token) = match execution.await {
+        Ok(RequestSuccess::Read(observed, token)) => {
+            (RequestResult::Read { node: node.node, observed }, token)
+        }
+        Ok(RequestSuccess::Written(token)) => (RequestResult::Acknowledged { node: node.node }, token),
+        Ok(RequestSuccess::Revoked(token, receipt)) => {
+            if let (Some(session), Some(revocation)) = (revokes, decode_token(&receipt)) {
+                weak_world.upgrade()?.lock().track_receipt(node.process_id(), session, revocation);
             }
-            (Answer::Acknowledged { node: node.node }, token)
+            (RequestResult::Acknowledged { node: node.node }, token)
         }
         Err(failure) => {
             // A failure can include a causal token, for example after a partial success.
-            let token = failure.fact("causal_token").and_then(|token| URL_SAFE_NO_PAD.decode(token).ok());
-            (failed(&failure, is_write, node.node), token.unwrap_or_default().into())
+            let token =
+                failure.metadata_value("causal_token").and_then(|token| URL_SAFE_NO_PAD.decode(token).ok());
+            (failure_to_result(&failure, is_write, node.node), token.unwrap_or_default().into())
         }
     };
-    Some(Served { answer, token: named(&token) })
+    Some(NodeResponse { result, token: decode_token(&token) })
 }
 
-async fn carry_out(
+async fn execute_request(
     coordinator: &Coordinator,
-    request: Request,
+    request: ClientRequest,
     timeout: Option<Duration>,
-) -> Result<Done, Failure> {
+) -> Result<RequestSuccess, Failure> {
     let wait = ReceiptWait::default();
-    let receipt = match request.call {
-        Call::Session(operation) => {
-            let call =
-                coordinator::Call { namespace: NAMESPACE, target: request.target, operation: &operation };
-            return run(coordinator, call, timeout).await.map(done);
+    let receipt = match request.kind {
+        RequestKind::Session(operation) => {
+            let call = coordinator::RequestContext {
+                namespace: NAMESPACE,
+                target: request.target,
+                operation: &operation,
+            };
+            return run_session_operation(coordinator, call, timeout).await.map(to_success);
         }
-        Call::LogOutEverywhere { principal, options } => {
-            let of = PrincipalName { namespace: NAMESPACE, principal: &principal };
-            let end = |deadline| coordinator.end_all_sessions(of, None, options, wait, deadline);
-            coordinator.admitted(timeout, end).await?
+        RequestKind::LogOutEverywhere { principal, options } => {
+            let principal_name = PrincipalName { namespace: NAMESPACE, principal: &principal };
+            let end =
+                |deadline| coordinator.revoke_all_sessions(principal_name, None, options, wait, deadline);
+            coordinator.run_admitted(timeout, end).await?
         }
-        Call::EndNamespace(options) => {
-            let end = |deadline| coordinator.end_namespace(NAMESPACE, options, wait, deadline);
-            coordinator.admitted(timeout, end).await?
+        RequestKind::EndNamespace(options) => {
+            let end = |deadline| coordinator.revoke_namespace(NAMESPACE, options, wait, deadline);
+            coordinator.run_admitted(timeout, end).await?
         }
     };
-    Ok(Done::Written(receipt.token))
+    Ok(RequestSuccess::Written(receipt.token))
 }
 
 /// Runs the production attempt, and continues with the production driver if the attempt must wait.
-async fn run(
+async fn run_session_operation(
     coordinator: &Coordinator,
-    call: coordinator::Call<'_>,
+    call: coordinator::RequestContext<'_>,
     timeout: Option<Duration>,
 ) -> Result<Outcome, Failure> {
-    let wait = match coordinator.attempt(call, ReadAnswer::of) {
+    let wait = match coordinator.attempt(call, ReadResult::from_record) {
         Ok(outcome) => return Ok(outcome),
-        Err(Stop::Failed(failure)) => return Err(failure),
-        Err(Stop::Wait(wait)) => wait,
+        Err(AttemptError::Failed(failure)) => return Err(failure),
+        Err(AttemptError::Wait(wait)) => wait,
     };
-    coordinator.admitted(timeout, |deadline| coordinator.resume(call, wait, deadline)).await
+    coordinator.run_admitted(timeout, |deadline| coordinator.resume(call, wait, deadline)).await
 }
 
-fn done(outcome: Outcome) -> Done {
+fn to_success(outcome: Outcome) -> RequestSuccess {
     match outcome {
-        Outcome::Read(read) => Done::Read(Shown::Live(content(read.session)), read.causal_token),
+        Outcome::Read(read) => {
+            RequestSuccess::Read(ObservedState::Live(observed_content(read.session)), read.causal_token)
+        }
         Outcome::Created(written)
         | Outcome::Updated(written)
         | Outcome::Touched(written)
-        | Outcome::Rotated(written) => Done::Written(written.causal_token),
-        Outcome::Revoked(revoked) => Done::Revoked(revoked.causal_token, revoked.receipt.token),
-        Outcome::Receipt(receipt) => Done::Written(receipt.token),
+        | Outcome::Rotated(written) => RequestSuccess::Written(written.causal_token),
+        Outcome::Revoked(revoked) => RequestSuccess::Revoked(revoked.causal_token, revoked.receipt.token),
+        Outcome::Receipt(receipt) => RequestSuccess::Written(receipt.token),
     }
 }
 
 /// Decodes a causal token to its version vector.
-fn named(token: &[u8]) -> Option<VersionVector> {
+fn decode_token(token: &[u8]) -> Option<VersionVector> {
     CausalToken::decode(token).ok().map(|token| token.vector)
 }
 
 /// Converts a coordinator failure to the result that a client would observe.
-fn failed(failure: &Failure, is_write: bool, node: NodeId) -> Answer {
-    let refusal = match failure.reason() {
-        Reason::ConsistencyNotReached => return Answer::Partly { node },
+fn failure_to_result(failure: &Failure, is_write: bool, node: NodeId) -> RequestResult {
+    let rejection = match failure.reason() {
+        Reason::ConsistencyNotReached => return RequestResult::PartialSuccess { node },
         // For a read, these failures describe the session's state. For a write, they are rejections.
-        Reason::SessionNotFound if !is_write => return Answer::Read { node, shown: Shown::Absent },
-        Reason::SessionRevoked if !is_write => return Answer::Read { node, shown: Shown::Revoked },
-        Reason::SessionRotated if !is_write => return Answer::Read { node, shown: Shown::Rotated },
-        // The write may have been applied despite the error.
-        Reason::TimedOut | Reason::StoreFailed | Reason::Internal if is_write => return Answer::Unknown,
-        Reason::SessionNotFound => Refusal::NotFound,
-        Reason::SessionRevoked => Refusal::Revoked,
-        Reason::SessionRotated => Refusal::Rotated,
-        Reason::SessionAlreadyRotated => Refusal::AlreadyRotated,
-        Reason::SessionExists => Refusal::AlreadyExists,
-        Reason::NotYet => Refusal::NotYet,
-        Reason::InvalidField | Reason::LimitExceeded | Reason::NotAsExpected | Reason::TooManySessions => {
-            Refusal::Invalid
+        Reason::SessionNotFound if !is_write => {
+            return RequestResult::Read { node, observed: ObservedState::Absent };
         }
-        _ => Refusal::Unavailable,
+        Reason::SessionRevoked if !is_write => {
+            return RequestResult::Read { node, observed: ObservedState::Revoked };
+        }
+        Reason::SessionRotated if !is_write => {
+            return RequestResult::Read { node, observed: ObservedState::Rotated };
+        }
+        // The write may have been applied despite the error.
+        Reason::TimedOut | Reason::StoreFailed | Reason::Internal if is_write => {
+            return RequestResult::Unknown;
+        }
+        Reason::SessionNotFound => Rejection::NotFound,
+        Reason::SessionRevoked => Rejection::Revoked,
+        Reason::SessionRotated => Rejection::Rotated,
+        Reason::SessionAlreadyRotated => Rejection::AlreadyRotated,
+        Reason::SessionExists => Rejection::AlreadyExists,
+        Reason::NotYet => Rejection::NotYet,
+        Reason::InvalidField | Reason::LimitExceeded | Reason::NotAsExpected | Reason::TooManySessions => {
+            Rejection::Invalid
+        }
+        _ => Rejection::Unavailable,
     };
-    Answer::Refused(refusal)
+    RequestResult::Rejected(rejection)
 }
 
 /// Returns the session state that a reader of this record would observe at `now_ms`.
-pub(in crate::core_level) fn shown(state: &Bytes, now_ms: u64) -> Shown {
-    let Ok(view) = SessionView::open(state, &DecodeLimits::default()) else { return Shown::Partial };
+pub(in crate::core_level) fn observed_state(state: &Bytes, now_ms: u64) -> ObservedState {
+    let Ok(view) = SessionView::open(state, &DecodeLimits::default()) else { return ObservedState::Partial };
     match view.liveness(now_ms) {
-        Liveness::Partial => Shown::Partial,
-        Liveness::Expired => Shown::Absent,
-        Liveness::Revoked => Shown::Revoked,
-        Liveness::Live => {
-            LiveSession::read(view).map_or(Shown::Partial, |session| Shown::Live(content(session)))
-        }
+        Liveness::Partial => ObservedState::Partial,
+        Liveness::Expired => ObservedState::Absent,
+        Liveness::Revoked => ObservedState::Revoked,
+        Liveness::Live => LiveSession::read(view)
+            .map_or(ObservedState::Partial, |session| ObservedState::Live(observed_content(session))),
     }
 }
 
-fn content(session: LiveSession) -> Content {
+fn observed_content(session: LiveSession) -> ObservedContent {
     let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
     let attributes = session.attributes.iter().map(|(name, value)| (name.clone(), text(&value.bytes)));
     let counter = session.counters.iter().find(|(name, _)| *name == "n").map_or(0, |(_, value)| *value);
     let members = session.sets.iter().filter(|(name, _)| *name == "s").flat_map(|(_, members)| members);
-    Content {
+    ObservedContent {
         attributes: attributes.collect(),
         counter,
         members: members.map(text).collect(),
         principal: session.auth.as_ref().map(|auth| auth.principal.to_string()),
-        id: session.id.map(id_of),
+        id: session.id.map(hash_to_id),
         absolute_deadline_ms: session.absolute_deadline_ms,
         expires_at_ms: session.expires_at_ms,
     }

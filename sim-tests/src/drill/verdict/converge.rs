@@ -3,40 +3,43 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::plan::NodeId;
-use crate::record::{Happening, NodeState, Phase};
+use crate::record::{NodeState, Phase, RunEvent};
 
 /// Returns the time from the start of the heal phase until all running nodes reported equal digests.
 ///
 /// If the samples never show that, measures until the start of the comparison phase instead. Returns `None`
 /// if the run reached neither point.
-pub(super) fn took_ms(timeline: &[(u64, Happening)]) -> Option<u64> {
-    let healed_us = phase_us(timeline, Phase::Heal)?;
-    let equal_us = equal_us(timeline, healed_us).or_else(|| phase_us(timeline, Phase::Comparison))?;
+pub(super) fn convergence_time_ms(timeline: &[(u64, RunEvent)]) -> Option<u64> {
+    let healed_us = phase_start_us(timeline, Phase::Heal)?;
+    let equal_us =
+        converged_at_us(timeline, healed_us).or_else(|| phase_start_us(timeline, Phase::Comparison))?;
     Some(equal_us.saturating_sub(healed_us) / 1_000)
 }
 
-fn phase_us(timeline: &[(u64, Happening)], phase: Phase) -> Option<u64> {
-    let mut found = timeline.iter().filter(|(_, happening)| *happening == Happening::Phase(phase));
+fn phase_start_us(timeline: &[(u64, RunEvent)], phase: Phase) -> Option<u64> {
+    let mut found = timeline.iter().filter(|(_, event)| *event == RunEvent::PhaseStarted(phase));
     found.next().map(|(at_us, _)| *at_us)
 }
 
 /// Returns the first time since `healed_us` at which every running node has been sampled and all digests
 /// match.
-fn equal_us(timeline: &[(u64, Happening)], healed_us: u64) -> Option<u64> {
-    let mut up: BTreeSet<NodeId> = BTreeSet::new();
-    let mut seen: BTreeMap<NodeId, &BTreeMap<u16, u128>> = BTreeMap::new();
-    for (at_us, happening) in timeline {
-        match happening {
-            Happening::Node { node, state: NodeState::Up } => {
-                up.insert(*node);
+fn converged_at_us(timeline: &[(u64, RunEvent)], healed_us: u64) -> Option<u64> {
+    let mut running_nodes: BTreeSet<NodeId> = BTreeSet::new();
+    let mut digests_by_node: BTreeMap<NodeId, &BTreeMap<u16, u128>> = BTreeMap::new();
+    for (at_us, event) in timeline {
+        match event {
+            RunEvent::NodeStateChanged { node, state: NodeState::Up } => {
+                running_nodes.insert(*node);
             }
-            Happening::Node { node, .. } => {
-                up.remove(node);
-                seen.remove(node);
+            RunEvent::NodeStateChanged { node, .. } => {
+                running_nodes.remove(node);
+                digests_by_node.remove(node);
             }
-            Happening::Sampled { node, sample } if *at_us >= healed_us => {
-                seen.insert(*node, &sample.digests);
-                if up.iter().all(|node| seen.contains_key(node)) && are_equal(seen.values()) {
+            RunEvent::NodeSampled { node, sample } if *at_us >= healed_us => {
+                digests_by_node.insert(*node, &sample.digests);
+                if running_nodes.iter().all(|node| digests_by_node.contains_key(node))
+                    && digests_match(digests_by_node.values())
+                {
                     return Some(*at_us);
                 }
             }
@@ -47,7 +50,7 @@ fn equal_us(timeline: &[(u64, Happening)], healed_us: u64) -> Option<u64> {
 }
 
 /// Returns whether all replicas of each partition have the same digest.
-fn are_equal<'a>(samples: impl Iterator<Item = &'a &'a BTreeMap<u16, u128>>) -> bool {
+fn digests_match<'a>(samples: impl Iterator<Item = &'a &'a BTreeMap<u16, u128>>) -> bool {
     let mut digests = BTreeMap::new();
     samples
         .flat_map(|sample| sample.iter())
@@ -57,32 +60,47 @@ fn are_equal<'a>(samples: impl Iterator<Item = &'a &'a BTreeMap<u16, u128>>) -> 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::record::Sample;
+    use crate::record::NodeSample;
 
-    fn look(node: u16, digest: u128) -> Happening {
-        let sample = Sample { digests: [(0, digest)].into(), ..Sample::default() };
-        Happening::Sampled { node: NodeId(node), sample }
+    fn sample_event(node: u16, digest: u128) -> RunEvent {
+        let sample = NodeSample { digests: [(0, digest)].into(), ..NodeSample::default() };
+        RunEvent::NodeSampled { node: NodeId(node), sample }
     }
 
-    fn up(node: u16) -> Happening {
-        Happening::Node { node: NodeId(node), state: NodeState::Up }
-    }
-
-    #[test]
-    fn equality_counts_from_looks_after_the_heal() {
-        let mut timeline = vec![(0, up(0)), (0, up(1)), (1_000, look(0, 1)), (1_000, look(1, 1))];
-        assert_eq!(took_ms(&timeline), None);
-        timeline.extend([(2_000, Happening::Phase(Phase::Heal)), (3_000, look(0, 2)), (4_000, look(1, 3))]);
-        assert_eq!(took_ms(&timeline), None);
-        timeline.push((9_000, look(1, 2)));
-        assert_eq!(took_ms(&timeline), Some(7));
+    fn node_up_event(node: u16) -> RunEvent {
+        RunEvent::NodeStateChanged { node: NodeId(node), state: NodeState::Up }
     }
 
     #[test]
-    fn a_node_that_is_down_is_not_waited_for() {
-        let down = Happening::Node { node: NodeId(1), state: NodeState::Removed };
-        let heal = Happening::Phase(Phase::Heal);
-        let timeline = [(0, up(0)), (0, up(1)), (1_000, down), (2_000, heal), (5_000, look(0, 2))];
-        assert_eq!(took_ms(&timeline), Some(3));
+    fn ignores_samples_before_heal_phase() {
+        let mut timeline = vec![
+            (0, node_up_event(0)),
+            (0, node_up_event(1)),
+            (1_000, sample_event(0, 1)),
+            (1_000, sample_event(1, 1)),
+        ];
+        assert_eq!(convergence_time_ms(&timeline), None);
+        timeline.extend([
+            (2_000, RunEvent::PhaseStarted(Phase::Heal)),
+            (3_000, sample_event(0, 2)),
+            (4_000, sample_event(1, 3)),
+        ]);
+        assert_eq!(convergence_time_ms(&timeline), None);
+        timeline.push((9_000, sample_event(1, 2)));
+        assert_eq!(convergence_time_ms(&timeline), Some(7));
+    }
+
+    #[test]
+    fn ignores_nodes_that_are_not_running() {
+        let down = RunEvent::NodeStateChanged { node: NodeId(1), state: NodeState::Removed };
+        let heal = RunEvent::PhaseStarted(Phase::Heal);
+        let timeline = [
+            (0, node_up_event(0)),
+            (0, node_up_event(1)),
+            (1_000, down),
+            (2_000, heal),
+            (5_000, sample_event(0, 2)),
+        ];
+        assert_eq!(convergence_time_ms(&timeline), Some(3));
     }
 }

@@ -2,133 +2,142 @@
 
 use std::collections::BTreeMap;
 
-use super::requests::Request;
+use super::requests::CompletedRequest;
 use crate::plan::{Action, Plan, SessionId};
-use crate::prose::{Names, count, duration};
-use crate::record::{Answer, Refusal, Shown};
+use crate::prose::{ClusterNames, format_duration_ms, pluralize};
+use crate::record::{ObservedState, Rejection, RequestResult};
 
 /// Exposure statistics for a group of logouts, over all runs.
 #[derive(Debug, Default)]
-struct Exposure {
-    logouts: u64,
+struct ExposureStats {
+    logout_count: u64,
     /// The number of requests that presented a session after its logout was acknowledged.
     attempts: u64,
-    accepted: u64,
-    longest: Option<Window>,
+    accepted_attempts: u64,
+    longest_window: Option<ExposureWindow>,
 }
 
 /// How long one region accepted one session after its logout. Windows are ordered by their length.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Window {
+struct ExposureWindow {
     /// The time from the logout to the last accepted request.
-    accepted_ms: u64,
+    last_accepted_ms: u64,
     /// The time from the logout to the first rejection after the last accepted request, if there was one.
-    rejected_ms: Option<u64>,
+    first_rejected_ms: Option<u64>,
     logout_region: usize,
-    region: usize,
+    accepting_region: usize,
 }
 
 /// Exposure statistics, split by whether a fault was active when the logout was sent.
 #[derive(Debug, Default)]
-pub(super) struct Exposures {
-    healthy: Exposure,
-    faulty: Exposure,
+pub(super) struct LogoutExposure {
+    without_fault: ExposureStats,
+    during_fault: ExposureStats,
 }
 
-impl Exposures {
+impl LogoutExposure {
     /// Adds the logouts of one run. `requests` must be in the order of their responses.
-    pub(super) fn add(&mut self, plan: &Plan, requests: &[Request<'_>]) {
-        let mut logouts: BTreeMap<SessionId, &Request<'_>> = BTreeMap::new();
-        let mut windows: BTreeMap<(SessionId, usize), Window> = BTreeMap::new();
-        for request in requests.iter().filter(|request| request.planned.action.shows_id()) {
+    pub(super) fn record_run(&mut self, plan: &Plan, requests: &[CompletedRequest<'_>]) {
+        let mut logouts: BTreeMap<SessionId, &CompletedRequest<'_>> = BTreeMap::new();
+        let mut windows: BTreeMap<(SessionId, usize), ExposureWindow> = BTreeMap::new();
+        for request in requests.iter().filter(|request| request.planned.action.presents_id()) {
             let session = request.planned.session;
             if request.planned.action == Action::Revoke {
-                if is_accepted(request.answer) == Some(true) && !logouts.contains_key(&session) {
+                if was_session_accepted(request.result) == Some(true) && !logouts.contains_key(&session) {
                     logouts.insert(session, request);
-                    self.after(request).logouts += 1;
+                    self.stats_for_logout(request).logout_count += 1;
                 }
                 continue;
             }
             // A request that was sent before the logout returned is concurrent with the logout, so its
             // success is not exposure.
-            let Some(logout) = logouts.get(&session).filter(|it| it.answered_us <= request.sent_us) else {
+            let Some(logout) = logouts.get(&session).filter(|it| it.completed_us <= request.sent_us) else {
                 continue;
             };
-            let exposure = self.after(logout);
+            let exposure = self.stats_for_logout(logout);
             exposure.attempts += 1;
-            let region = plan.shape.region_of_client(request.planned.client);
-            let since_ms = |at_us: u64| (at_us - logout.answered_us) / 1_000;
-            match (is_accepted(request.answer), windows.get_mut(&(session, region))) {
+            let accepting_region = plan.shape.region_of_client(request.planned.client);
+            let since_ms = |at_us: u64| (at_us - logout.completed_us) / 1_000;
+            match (was_session_accepted(request.result), windows.get_mut(&(session, accepting_region))) {
                 (Some(true), _) => {
-                    exposure.accepted += 1;
+                    exposure.accepted_attempts += 1;
                     let logout_region = plan.shape.region_of_client(logout.planned.client);
-                    let accepted_ms = since_ms(request.sent_us);
+                    let last_accepted_ms = since_ms(request.sent_us);
                     // Replace the earlier window: this acceptance extends it, and voids any rejection seen
                     // before.
                     windows.insert(
-                        (session, region),
-                        Window { accepted_ms, rejected_ms: None, logout_region, region },
+                        (session, accepting_region),
+                        ExposureWindow {
+                            last_accepted_ms,
+                            first_rejected_ms: None,
+                            logout_region,
+                            accepting_region,
+                        },
                     );
                 }
                 (Some(false), Some(window)) => {
-                    window.rejected_ms.get_or_insert(since_ms(request.answered_us));
+                    window.first_rejected_ms.get_or_insert(since_ms(request.completed_us));
                 }
                 _ => {}
             }
         }
         for ((session, _), window) in windows {
             if let Some(logout) = logouts.get(&session) {
-                let exposure = self.after(logout);
-                exposure.longest = exposure.longest.max(Some(window));
+                let exposure = self.stats_for_logout(logout);
+                exposure.longest_window = exposure.longest_window.max(Some(window));
             }
         }
     }
 
-    fn after(&mut self, logout: &Request<'_>) -> &mut Exposure {
-        if logout.during_fault { &mut self.faulty } else { &mut self.healthy }
+    fn stats_for_logout(&mut self, logout: &CompletedRequest<'_>) -> &mut ExposureStats {
+        if logout.during_fault { &mut self.during_fault } else { &mut self.without_fault }
     }
 
-    pub(super) fn lines(&self, plan: &Plan, names: &Names) -> Vec<String> {
+    pub(super) fn summary_lines(&self, plan: &Plan, names: &ClusterNames) -> Vec<String> {
         let mut lines =
             vec!["Logout exposure (how long a logged-out session was still accepted):".to_owned()];
         if !plan.faults.is_empty() {
-            lines.push(format!("  logouts during a fault: {}", self.faulty.describe(names)));
+            lines.push(format!("  logouts during a fault: {}", self.during_fault.describe(names)));
         }
-        lines.push(format!("  logouts with no fault:  {}", self.healthy.describe(names)));
+        lines.push(format!("  logouts with no fault:  {}", self.without_fault.describe(names)));
         lines
     }
 }
 
-impl Exposure {
-    fn describe(&self, names: &Names) -> String {
+impl ExposureStats {
+    fn describe(&self, names: &ClusterNames) -> String {
         if self.attempts == 0 {
             return "not measured, because no session was presented after an acknowledged logout".to_owned();
         }
-        let attempts = count(self.attempts, "attempt");
-        let totals =
-            format!("{} of {attempts} accepted after {}", self.accepted, count(self.logouts, "logout"));
-        let Some(window) = self.longest else { return format!("none seen; {totals}") };
-        let end = window.rejected_ms.map_or_else(
-            || "no later request there was rejected".to_owned(),
-            |rejected_ms| format!("rejected from {} on", duration(rejected_ms)),
+        let attempts = pluralize(self.attempts, "attempt");
+        let totals = format!(
+            "{} of {attempts} accepted after {}",
+            self.accepted_attempts,
+            pluralize(self.logout_count, "logout")
         );
-        let (region, logout_region) = (names.region(window.region), names.region(window.logout_region));
+        let Some(window) = self.longest_window else { return format!("none seen; {totals}") };
+        let end = window.first_rejected_ms.map_or_else(
+            || "no later request there was rejected".to_owned(),
+            |rejected_ms| format!("rejected from {} on", format_duration_ms(rejected_ms)),
+        );
+        let region = names.region_name(window.accepting_region);
+        let logout_region = names.region_name(window.logout_region);
         format!(
             "{} in {region} after a logout in {logout_region} ({end}); {totals}",
-            duration(window.accepted_ms)
+            format_duration_ms(window.last_accepted_ms)
         )
     }
 }
 
 /// Returns whether a response accepted or rejected the session. Returns `None` if it did neither, as with a
 /// timeout.
-fn is_accepted(answer: &Answer) -> Option<bool> {
-    match answer {
-        Answer::Acknowledged { .. } | Answer::Partly { .. } | Answer::Read { shown: Shown::Live(_), .. } => {
-            Some(true)
-        }
-        Answer::Read { shown: Shown::Revoked | Shown::Absent, .. }
-        | Answer::Refused(Refusal::Revoked | Refusal::NotFound) => Some(false),
-        Answer::Read { .. } | Answer::Refused(_) | Answer::Unknown => None,
+fn was_session_accepted(result: &RequestResult) -> Option<bool> {
+    match result {
+        RequestResult::Acknowledged { .. }
+        | RequestResult::PartialSuccess { .. }
+        | RequestResult::Read { observed: ObservedState::Live(_), .. } => Some(true),
+        RequestResult::Read { observed: ObservedState::Revoked | ObservedState::Absent, .. }
+        | RequestResult::Rejected(Rejection::Revoked | Rejection::NotFound) => Some(false),
+        RequestResult::Read { .. } | RequestResult::Rejected(_) | RequestResult::Unknown => None,
     }
 }

@@ -2,26 +2,26 @@
 
 use std::collections::BTreeMap;
 
-use crate::record::{Happening, Phase};
+use crate::record::{Phase, RunEvent};
 
 /// Describes the mean gossip rate and link count per node, measured between each node's last two samples
 /// before the heal phase. Returns `None` at the core level, which does not count gossip bytes.
-pub(super) fn describe(timeline: &[(u64, Happening)]) -> Option<String> {
+pub(super) fn describe_traffic(timeline: &[(u64, RunEvent)]) -> Option<String> {
     let mut samples: BTreeMap<_, Vec<_>> = BTreeMap::new();
-    for (at_us, happening) in
-        timeline.iter().take_while(|(_, happening)| *happening != Happening::Phase(Phase::Heal))
+    for (at_us, event) in
+        timeline.iter().take_while(|(_, event)| *event != RunEvent::PhaseStarted(Phase::Heal))
     {
-        if let Happening::Sampled { node, sample } = happening {
-            samples.entry(node).or_default().push((*at_us, sample.gossip_bytes?, sample.links));
+        if let RunEvent::NodeSampled { node, sample } = event {
+            samples.entry(node).or_default().push((*at_us, sample.gossip_bytes?, sample.connected_peers));
         }
     }
-    let last = |samples: &Vec<(u64, u64, usize)>| {
+    let final_rate_and_links = |samples: &Vec<(u64, u64, usize)>| {
         let [(from_us, before, _), (until_us, after, links)] = samples.last_chunk()?;
         // Bytes per microsecond times 1,000 gives KB/s. A node whose counter went back, as after a restart,
         // is skipped.
         Some((after.checked_sub(*before)? as f64 * 1e3 / (until_us - from_us) as f64, *links as f64))
     };
-    let (rates, links): (Vec<f64>, Vec<f64>) = samples.values().filter_map(last).unzip();
+    let (rates, links): (Vec<f64>, Vec<f64>) = samples.values().filter_map(final_rate_and_links).unzip();
     let mean = |values: &[f64]| values.iter().sum::<f64>() / values.len() as f64;
     (!rates.is_empty()).then(|| {
         format!("At the end, a node sent {:.2} KB/s of gossip over {:.0} links.", mean(&rates), mean(&links))

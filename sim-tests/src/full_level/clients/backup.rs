@@ -3,38 +3,41 @@
 
 use std::time::Duration;
 
-use super::Clients;
-use crate::full_level::board::Backup;
+use super::ClientContext;
+use crate::full_level::blackboard::BackupStep;
 use crate::full_level::content::NAMESPACE;
 
 /// Gives this client a random number stream that differs from those of other clients.
-const SEED: u64 = 0xbac4 << 40;
+const CLIENT_SEED: u64 = 0xbac4 << 40;
 
 /// The time limit for the export and for the import. Other faults can keep either from finishing, in which
 /// case the partial result is used.
-const STEP_MAX: Duration = Duration::from_secs(30);
+const STEP_TIMEOUT: Duration = Duration::from_secs(30);
 
-pub(super) async fn operate(shared: Clients) {
-    let (region, mut stage) = (shared.region, shared.board.backup.subscribe());
-    let is_wanted = |stage: &Backup| [Backup::Make { region }, Backup::Restore { region }].contains(stage);
-    let client = shared.connect(4, SEED + region as u64).await;
-    while stage.wait_for(is_wanted).await.is_ok() {
-        let (mut chunks, mut records) = (Vec::new(), 0);
-        let make = async {
+pub(super) async fn run_backup_operator(context: ClientContext) {
+    let region = context.region;
+    let mut step = context.blackboard.backup_step.subscribe();
+    let is_wanted =
+        |step: &BackupStep| [BackupStep::Create { region }, BackupStep::Restore { region }].contains(step);
+    let client = context.connect(4, CLIENT_SEED + region as u64).await;
+    while step.wait_for(is_wanted).await.is_ok() {
+        let mut chunks = Vec::new();
+        let mut records = 0;
+        let create_backup = async {
             let mut export = client.export(NAMESPACE).with_tombstones();
             while let Ok(Some(chunk)) = export.next().await {
                 chunks.push(chunk);
             }
         };
-        let _ = tokio::time::timeout(STEP_MAX, make).await;
-        let _ = stage.wait_for(|stage| *stage == Backup::Restore { region }).await;
+        let _ = tokio::time::timeout(STEP_TIMEOUT, create_backup).await;
+        let _ = step.wait_for(|step| *step == BackupStep::Restore { region }).await;
         let restore = async {
             for chunk in chunks {
-                let brought = chunk.records.len();
-                records += client.import(NAMESPACE, chunk).await.map_or(0, |_| brought);
+                let record_count = chunk.records.len();
+                records += client.import(NAMESPACE, chunk).await.map_or(0, |_| record_count);
             }
         };
-        let _ = tokio::time::timeout(STEP_MAX, restore).await;
-        shared.board.backup.send_replace(Backup::Done { records });
+        let _ = tokio::time::timeout(STEP_TIMEOUT, restore).await;
+        context.blackboard.backup_step.send_replace(BackupStep::Idle { records });
     }
 }

@@ -4,67 +4,70 @@ use std::time::Duration;
 
 use sojourn_client::{Changes, Client, SessionId};
 
-use super::Clients;
+use super::ClientContext;
 
 /// The number of concurrent request loops.
-const CALLERS: u32 = 32;
+const WORKER_COUNT: u32 = 32;
 /// A separate namespace, so that the load does not affect the plan's sessions.
-const NAMESPACE: &str = "load";
-const PAUSE: Duration = Duration::from_millis(10);
+const LOAD_NAMESPACE: &str = "load";
+const REQUEST_INTERVAL: Duration = Duration::from_millis(10);
 /// The number of nonexistent session IDs in each batch read.
-const MADE_UP: u32 = 100;
+const UNKNOWN_IDS_PER_BATCH: u32 = 100;
 
 /// Generates load whenever an overload fault targets this region.
 #[allow(clippy::disallowed_methods, reason = "tasks of a simulated host")]
-pub(super) async fn make(shared: Clients) {
-    let mut overload = shared.board.overload.subscribe();
+pub(super) async fn run_load_generator(context: ClientContext) {
+    let mut overload = context.blackboard.overloaded_region.subscribe();
     let mut client = None;
     loop {
-        let region = shared.region;
+        let region = context.region;
         if overload.wait_for(|loaded| *loaded == Some(region)).await.is_err() {
             return;
         }
         let client = match &client {
             Some(client) => Client::clone(client),
-            None => client.insert(shared.connect(0, 0x10ad).await).clone(),
+            None => client.insert(context.connect(0, 0x10ad).await).clone(),
         };
-        let mut callers: Vec<_> =
-            (0..CALLERS).map(|_| tokio::spawn(call(shared.clone(), client.clone()))).collect();
-        callers.push(tokio::spawn(show_made_up_ids(shared.clone(), client.clone())));
-        for caller in callers {
+        let mut workers: Vec<_> = (0..WORKER_COUNT)
+            .map(|_| tokio::spawn(run_load_worker(context.clone(), client.clone())))
+            .collect();
+        workers.push(tokio::spawn(read_unknown_ids(context.clone(), client.clone())));
+        for worker in workers {
             // Ignore the result, because a panic in a worker already ends the simulation.
-            let _ = caller.await;
+            let _ = worker.await;
         }
     }
 }
 
 /// Reads nonexistent sessions until the overload ends. Each read causes a lookup on the other replicas.
-async fn show_made_up_ids(shared: Clients, client: Client) {
-    let mut shown = 0;
-    while *shared.board.overload.borrow() == Some(shared.region) {
-        let ids: Vec<SessionId> = (shown..shown + MADE_UP).map(|it| format!("nobody-{it}").into()).collect();
-        shown += MADE_UP;
+async fn read_unknown_ids(context: ClientContext, client: Client) {
+    let mut next_index = 0;
+    while *context.blackboard.overloaded_region.borrow() == Some(context.region) {
+        let ids: Vec<SessionId> = (next_index..next_index + UNKNOWN_IDS_PER_BATCH)
+            .map(|it| format!("nobody-{it}").into())
+            .collect();
+        next_index += UNKNOWN_IDS_PER_BATCH;
         // The results do not matter. These reads only compete with the other requests.
-        drop(client.batch_get(NAMESPACE, &ids).await);
-        tokio::time::sleep(PAUSE).await;
+        drop(client.batch_get(LOAD_NAMESPACE, &ids).await);
+        tokio::time::sleep(REQUEST_INTERVAL).await;
     }
 }
 
-async fn call(shared: Clients, client: Client) {
+async fn run_load_worker(context: ClientContext, client: Client) {
     let mut session = None;
-    while *shared.board.overload.borrow() == Some(shared.region) {
-        let answered = match &session {
+    while *context.blackboard.overloaded_region.borrow() == Some(context.region) {
+        let succeeded = match &session {
             None => {
-                let made = client.create(NAMESPACE).await;
-                session = made.as_ref().ok().map(|made| made.id.clone());
-                made.is_ok()
+                let created = client.create(LOAD_NAMESPACE).await;
+                session = created.as_ref().ok().map(|created| created.id.clone());
+                created.is_ok()
             }
-            Some(id) => client.update(NAMESPACE, id, Changes::new().add("n", 1)).await.is_ok(),
+            Some(id) => client.update(LOAD_NAMESPACE, id, Changes::new().add("n", 1)).await.is_ok(),
         };
-        if answered {
-            shared.board.state.lock().load_answers += 1;
+        if succeeded {
+            context.blackboard.state.lock().load_success_count += 1;
         }
         // Always sleep, or requests that fail immediately would keep simulated time from advancing.
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(REQUEST_INTERVAL).await;
     }
 }

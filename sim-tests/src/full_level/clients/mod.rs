@@ -1,12 +1,12 @@
 //! The simulated clients, which run as tasks on one host per region.
 
-mod answer;
 mod backup;
 mod browsers;
-mod call;
+mod classify;
 mod load;
 mod redis;
-pub(super) mod stranger;
+mod request;
+pub(super) mod unauthorized;
 mod watcher;
 
 use std::collections::BTreeMap;
@@ -18,84 +18,87 @@ use parking_lot::Mutex;
 use sojourn_client::{CausalToken, Client, ClientConfig, Environment, SessionId as Secret, TlsConfig};
 use sojourn_proto::directory::v1::Policy;
 
-use self::answer::Failed;
-use self::call::{Call, Done};
-use super::board::{Board, Known, Stage};
+use self::classify::FailureKind;
+use self::request::{PlannedRequest, RequestSuccess};
+use super::blackboard::{Blackboard, KnownSession, RunStage};
 use super::certificates::CLUSTER_ID;
-use super::config::address;
+use super::config::node_address;
 use super::content::NAMESPACE;
-use super::insider::Insider;
+use super::direct_client::DirectClient;
 use super::node::SimNode;
-use crate::clients::may_send_elsewhere;
-use crate::env::{SimNetwork, Wire};
+use crate::env::{NetworkFaultLayer, SimNetwork};
 use crate::plan::{
-    Action, Consistency, Durability, FaultClass, NodeId, Plan, PlannedOperation, SessionId, Shows, Token,
-    has_redis_workload,
+    Action, Consistency, Durability, FaultClass, IdChoice, NodeId, Plan, PlannedOperation, SessionId,
+    TokenChoice, has_redis_workload,
 };
-use crate::record::{Answer, Happening, IdName, Tale};
+use crate::record::{IdVersion, RequestResult, RunEvent, SharedRecorder};
+use crate::retry_policy::may_retry_on_other_node;
 
 /// The delay before a client retries a failed step, such as connecting or resolving a replica ID.
-const PAUSE: Duration = Duration::from_millis(200);
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// How many times a client tries to resolve a replica ID that the observer has not seen yet.
-const LOOKS: u32 = 40;
+const RESOLVE_ATTEMPTS_MAX: u32 = 40;
 /// The timeout of each request in the liveness phase.
 const LIVENESS_TIMEOUT_MS: u64 = 15_000;
 
 /// Returns the name of the host that runs a region's clients.
-pub(super) fn host(region: &str) -> String {
+pub(super) fn client_host_name(region: &str) -> String {
     format!("clients-{region}")
 }
 
 /// The configuration and handles that all clients of a region share.
 #[derive(Clone)]
-pub(super) struct Clients {
+pub(super) struct ClientContext {
     pub(super) plan: Arc<Plan>,
-    pub(super) tale: Tale,
-    pub(super) wire: Wire,
-    pub(super) board: Arc<Board>,
+    pub(super) recorder: SharedRecorder,
+    pub(super) fault_layer: NetworkFaultLayer,
+    pub(super) blackboard: Arc<Blackboard>,
     pub(super) tls: TlsConfig,
     /// The TLS configuration of a client that has no grant for the plan's namespace.
-    pub(super) stranger: TlsConfig,
+    pub(super) unauthorized_tls: TlsConfig,
     pub(super) region: usize,
     /// All nodes, including those that faults add later.
     pub(super) nodes: Arc<Mutex<Vec<Arc<SimNode>>>>,
 }
 
 /// A simulated client that sends its requests through the client library.
-struct User {
-    shared: Clients,
+struct SimClient {
+    context: ClientContext,
     /// The client's index in the plan, or `None` for the client of the liveness phase.
-    number: Option<u16>,
+    index: Option<u16>,
     client: Client,
-    insiders: BTreeMap<NodeId, Insider>,
+    direct_clients: BTreeMap<NodeId, DirectClient>,
 }
 
-impl Clients {
+impl ClientContext {
     /// Runs all clients of the region. This future never completes.
     #[allow(clippy::disallowed_methods, reason = "tasks of a simulated host")]
     pub(super) async fn run(self) {
         let shape = &self.plan.shape;
         for number in (0..shape.clients).filter(|number| shape.region_of_client(*number) == self.region) {
-            let shared = self.clone();
+            let context = self.clone();
             tokio::spawn(async move {
-                let mut user = User::connect(shared, Some(number)).await;
-                user.live().await;
+                let mut user = SimClient::connect(context, Some(number)).await;
+                user.run_planned_operations().await;
             });
         }
-        tokio::spawn(load::make(self.clone()));
-        tokio::spawn(watcher::follow(self.clone()));
-        tokio::spawn(stranger::intrude(Self { tls: self.stranger.clone(), ..self.clone() }));
+        tokio::spawn(load::run_load_generator(self.clone()));
+        tokio::spawn(watcher::run_feed_client(self.clone()));
+        tokio::spawn(unauthorized::run_unauthorized_client(Self {
+            tls: self.unauthorized_tls.clone(),
+            ..self.clone()
+        }));
         if self.plan.faults.iter().any(|planned| planned.fault.class() == FaultClass::Restore) {
-            tokio::spawn(backup::operate(self.clone()));
+            tokio::spawn(backup::run_backup_operator(self.clone()));
         }
         if shape.redis_browsers > 0 {
-            tokio::spawn(browsers::play(self.clone()));
+            tokio::spawn(browsers::run_browsers(self.clone()));
         }
         if has_redis_workload(&self.plan) {
             tokio::spawn(redis::run(self.clone()));
         }
-        let mut last = User::connect(self, None).await;
-        last.speak_after_heal().await;
+        let mut liveness_client = SimClient::connect(self, None).await;
+        liveness_client.run_liveness_operations().await;
         std::future::pending::<()>().await;
     }
 
@@ -106,78 +109,83 @@ impl Clients {
     /// Connects the client library, and retries until it succeeds. The nodes of the local region are listed
     /// first.
     async fn connect(&self, retries: u32, seed: u64) -> Client {
-        let network = SimNetwork { wire: self.wire.clone(), host: host(self.region_name()), follows: true };
+        let network = SimNetwork {
+            fault_layer: self.fault_layer.clone(),
+            host: client_host_name(self.region_name()),
+            follows_moves: true,
+        };
         let environment = Environment::simulated(Arc::new(network), self.plan.seed ^ seed);
         loop {
             let nodes = self.nodes.lock().clone();
-            let (own, others): (Vec<_>, Vec<_>) = nodes.iter().partition(|node| node.region == self.region);
-            let endpoints = own.into_iter().chain(others).map(|node| address(&node.name));
+            let (local_nodes, remote_nodes): (Vec<_>, Vec<_>) =
+                nodes.iter().partition(|node| node.region == self.region);
+            let endpoints = local_nodes.into_iter().chain(remote_nodes).map(|node| node_address(&node.name));
             let config = ClientConfig::new(endpoints, CLUSTER_ID, self.tls.clone());
             let config = config.region(self.region_name()).streams_per_node(1).retries_max(retries);
             match Client::connect_with(config, environment.clone()).await {
                 Ok(client) => return client,
-                Err(_) => tokio::time::sleep(PAUSE).await,
+                Err(_) => tokio::time::sleep(RETRY_INTERVAL).await,
             }
         }
     }
 
     /// Returns the node with the given replica ID. Waits a limited time for the observer to learn the ID.
-    async fn node_of(&self, replica: u32) -> Option<NodeId> {
-        for _ in 0..LOOKS {
-            if let Some(node) = self.board.state.lock().replicas.get(&replica) {
+    async fn resolve_replica(&self, replica: u32) -> Option<NodeId> {
+        for _ in 0..RESOLVE_ATTEMPTS_MAX {
+            if let Some(node) = self.blackboard.state.lock().nodes_by_replica_id.get(&replica) {
                 return Some(*node);
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(RETRY_INTERVAL).await;
         }
         None
     }
 }
 
-impl User {
-    async fn connect(shared: Clients, number: Option<u16>) -> Self {
+impl SimClient {
+    async fn connect(context: ClientContext, index: Option<u16>) -> Self {
         // Half of the clients disable the library's retries, so that the outcome of their requests is
         // unambiguous.
-        let retries = if number.is_none_or(may_send_elsewhere) { 4 } else { 0 };
-        let seed = u64::from(number.unwrap_or(u16::MAX - shared.region as u16)) << 40;
-        let client = shared.connect(retries, seed).await;
-        if number == Some(0) {
-            set_policy(&client, shared.plan.shape.sessions_max).await;
+        let retries = if index.is_none_or(may_retry_on_other_node) { 4 } else { 0 };
+        let seed = u64::from(index.unwrap_or(u16::MAX - context.region as u16)) << 40;
+        let client = context.connect(retries, seed).await;
+        if index == Some(0) {
+            set_policy(&client, context.plan.shape.sessions_max).await;
         }
-        shared.board.state.lock().clients_connected += 1;
-        Self { shared, number, client, insiders: BTreeMap::new() }
+        context.blackboard.state.lock().clients_connected += 1;
+        Self { context, index, client, direct_clients: BTreeMap::new() }
     }
 
     /// Sends this client's planned requests sequentially, each no earlier than its planned time. Stops when
     /// the chaos phase ends.
-    async fn live(&mut self) {
-        let board = self.shared.board.clone();
-        let stage = board.wait_for(|stage| *stage > Stage::Start).await;
-        let Stage::Chaos { at_us } = stage else { return };
-        let plan = self.shared.plan.clone();
-        for (number, operation) in plan.operations.iter().enumerate() {
-            if Some(operation.client) != self.number {
+    async fn run_planned_operations(&mut self) {
+        let blackboard = self.context.blackboard.clone();
+        let stage = blackboard.wait_for_stage(|stage| *stage > RunStage::Start).await;
+        let RunStage::Chaos { started_us } = stage else { return };
+        let plan = self.context.plan.clone();
+        for (operation_index, operation) in plan.operations.iter().enumerate() {
+            if Some(operation.client) != self.index {
                 continue;
             }
-            let due_us = at_us + operation.at_ms * 1_000;
-            let now_us = self.shared.tale.now_us();
+            let due_us = started_us + operation.at_ms * 1_000;
+            let now_us = self.context.recorder.now_us();
             tokio::time::sleep(Duration::from_micros(due_us.saturating_sub(now_us))).await;
-            if board.stage() > stage {
+            if blackboard.stage() > stage {
                 break;
             }
-            self.perform(number, operation).await;
+            self.run_operation(operation_index, operation).await;
         }
-        board.state.lock().clients_done += 1;
+        blackboard.state.lock().clients_done += 1;
     }
 
     /// Creates, updates and reads a new session during the liveness phase.
-    async fn speak_after_heal(&mut self) {
-        let board = self.shared.board.clone();
-        board.wait_for(|stage| *stage >= Stage::Liveness).await;
-        let plan = self.shared.plan.clone();
-        let region = self.shared.region;
+    async fn run_liveness_operations(&mut self) {
+        let blackboard = self.context.blackboard.clone();
+        blackboard.wait_for_stage(|stage| *stage >= RunStage::Liveness).await;
+        let plan = self.context.plan.clone();
+        let region = self.context.region;
         let session = SessionId(plan.shape.sessions + region as u32);
         let actions = [Action::Create, Action::Set { field: 0 }, Action::Read];
-        for (number, action) in (plan.operations.len() + region * actions.len()..).zip(actions) {
+        for (operation_index, action) in (plan.operations.len() + region * actions.len()..).zip(actions) {
             let operation = PlannedOperation {
                 at_ms: 0,
                 client: u16::MAX,
@@ -185,161 +193,193 @@ impl User {
                 action,
                 consistency: Consistency::LocalOne,
                 durability: Durability::Synced,
-                token: Token::Own,
-                shows: Shows::Newest,
+                token: TokenChoice::Own,
+                shows: IdChoice::Newest,
                 repeated: false,
                 timeout_ms: LIVENESS_TIMEOUT_MS,
             };
-            self.perform(number, &operation).await;
+            self.run_operation(operation_index, &operation).await;
         }
-        board.state.lock().regions_alive += 1;
+        blackboard.state.lock().liveness_regions_done += 1;
     }
 
-    async fn perform(&mut self, number: usize, operation: &PlannedOperation) {
-        let shared = self.shared.clone();
-        let known = shared.board.state.lock().sessions.get(&operation.session).cloned();
+    async fn run_operation(&mut self, operation_index: usize, operation: &PlannedOperation) {
+        let context = self.context.clone();
+        let known = context.blackboard.state.lock().sessions.get(&operation.session).cloned();
         // Skip a creation if the session exists, and any other operation if it does not.
         if known.is_none() != (operation.action == Action::Create) {
             return;
         }
         // A forged token must name a partition, which is unknown until the session has been created.
-        if known.is_none() && operation.token == Token::Forged {
+        if known.is_none() && operation.token == TokenChoice::Forged {
             return;
         }
-        let makes = operation.action == Action::Create;
-        if makes && !shared.board.state.lock().being_made.insert(operation.session) {
+        let is_create = operation.action == Action::Create;
+        if is_create && !context.blackboard.state.lock().pending_creations.insert(operation.session) {
             return;
         }
-        let token = known.as_ref().and_then(|known| self.token(operation, known));
-        let known = known.as_ref().filter(|_| operation.action.shows_id());
-        let shows = known.map_or(IdName::First, |known| known.ids.shown(operation.shows));
-        let id = known.and_then(|known| known.secrets.get(&shows));
-        let call =
-            Call { client: &self.client, shape: &shared.plan.shape, operation, number, id, shows, token };
-        shared.tale.tell(Happening::Invoked { operation: number, again: false, shows });
-        let outcome = call.make().await;
-        let repetition = call.repetition().filter(|_| operation.repeated);
+        let token = known.as_ref().and_then(|known| self.select_token(operation, known));
+        let known = known.as_ref().filter(|_| operation.action.presents_id());
+        let presented_id = known.map_or(IdVersion::Original, |known| known.ids.select(operation.shows));
+        let id = known.and_then(|known| known.secrets.get(&presented_id));
+        let call = PlannedRequest {
+            client: &self.client,
+            shape: &context.plan.shape,
+            operation,
+            operation_index,
+            id,
+            id_version: presented_id,
+            token,
+        };
+        context.recorder.record(RunEvent::RequestSent {
+            operation: operation_index,
+            is_retry: false,
+            presented_id,
+        });
+        let outcome = call.send().await;
+        let retry_request = call.build_retry().filter(|_| operation.repeated);
         if matches!(outcome, Err(sojourn_client::Error::Rotated(_))) {
-            self.forget(operation.session, shows);
+            self.mark_id_replaced(operation.session, presented_id);
         }
-        let answer = self.conclude(number, operation, outcome).await;
-        if makes {
-            shared.board.state.lock().being_made.remove(&operation.session);
+        let result = self.process_outcome(operation_index, operation, outcome).await;
+        if is_create {
+            context.blackboard.state.lock().pending_creations.remove(&operation.session);
         }
-        let maker = match &answer {
-            Answer::Acknowledged { node } => Some(*node),
+        let acknowledging_node = match &result {
+            RequestResult::Acknowledged { node } => Some(*node),
             _ => None,
         };
-        shared.tale.tell(Happening::Answered { operation: number, again: false, answer });
-        if let (Some(node), Some(request)) = (maker, repetition) {
-            self.repeat(number, shows, node, request).await;
+        context.recorder.record(RunEvent::RequestCompleted {
+            operation: operation_index,
+            is_retry: false,
+            result,
+        });
+        if let (Some(node), Some(request)) = (acknowledging_node, retry_request) {
+            self.retry_on_same_node(operation_index, presented_id, node, request).await;
         }
     }
 
-    fn token(&self, operation: &PlannedOperation, known: &Known) -> Option<CausalToken> {
+    fn select_token(&self, operation: &PlannedOperation, known: &KnownSession) -> Option<CausalToken> {
         match operation.token {
-            Token::None => None,
-            Token::Own => known.own.get(&self.number.unwrap_or(u16::MAX)).cloned(),
-            Token::Newest => Some(known.newest.clone()),
-            Token::Forged => Some(call::forged(known.partition)),
+            TokenChoice::None => None,
+            TokenChoice::Own => known.client_tokens.get(&self.index.unwrap_or(u16::MAX)).cloned(),
+            TokenChoice::Newest => Some(known.newest_token.clone()),
+            TokenChoice::Forged => Some(request::forged_token(known.partition)),
         }
     }
 
     /// Stores the ID and causal token from a response, and converts the outcome to the recorder's type.
-    async fn conclude(
+    async fn process_outcome(
         &self,
-        number: usize,
+        operation_index: usize,
         operation: &PlannedOperation,
-        outcome: Result<Done, sojourn_client::Error>,
-    ) -> Answer {
-        let shared = &self.shared;
-        let failed = match outcome {
-            Ok(done) => {
-                let node = shared.node_of(done.replica).await;
-                self.remember(number, operation, done.id.as_ref(), &done.token);
-                let Some(node) = node else { return Answer::Unknown };
-                return match done.shown {
-                    Some(shown) => Answer::Read { node, shown },
-                    None => Answer::Acknowledged { node },
+        outcome: Result<RequestSuccess, sojourn_client::Error>,
+    ) -> RequestResult {
+        let context = &self.context;
+        let failure = match outcome {
+            Ok(success) => {
+                let node = context.resolve_replica(success.replica_id).await;
+                self.store_id_and_token(operation_index, operation, success.new_id.as_ref(), &success.token);
+                let Some(node) = node else { return RequestResult::Unknown };
+                return match success.observed {
+                    Some(observed) => RequestResult::Read { node, observed },
+                    None => RequestResult::Acknowledged { node },
                 };
             }
-            Err(error) if operation.action == Action::Read => answer::of_read(&error),
+            Err(error) if operation.action == Action::Read => classify::classify_read_error(&error),
             Err(error) => {
                 if let sojourn_client::Error::Partial(partial) = &error
                     && operation.action == Action::Create
                 {
                     // The session was created despite the error, and will be replicated.
-                    self.remember(number, operation, partial.new_id.as_ref(), &partial.token);
+                    self.store_id_and_token(
+                        operation_index,
+                        operation,
+                        partial.new_id.as_ref(),
+                        &partial.token,
+                    );
                 }
-                answer::of_write(&error, self.number.is_none_or(may_send_elsewhere))
+                classify::classify_write_error(&error, self.index.is_none_or(may_retry_on_other_node))
             }
         };
-        match failed {
-            Failed::Refused(refusal) => Answer::Refused(refusal),
-            Failed::Unknown => Answer::Unknown,
-            Failed::Partly(replica) => {
-                shared.node_of(replica).await.map_or(Answer::Unknown, |node| Answer::Partly { node })
-            }
+        match failure {
+            FailureKind::Rejected(refusal) => RequestResult::Rejected(refusal),
+            FailureKind::Unknown => RequestResult::Unknown,
+            FailureKind::PartialSuccess(replica) => context
+                .resolve_replica(replica)
+                .await
+                .map_or(RequestResult::Unknown, |node| RequestResult::PartialSuccess { node }),
         }
     }
 
     /// Marks a session ID as replaced, after a node has rejected it as rotated.
-    fn forget(&self, session: SessionId, id: IdName) {
-        if let Some(known) = self.shared.board.state.lock().sessions.get_mut(&session) {
-            known.ids.refuse(id);
+    fn mark_id_replaced(&self, session: SessionId, id: IdVersion) {
+        if let Some(known) = self.context.blackboard.state.lock().sessions.get_mut(&session) {
+            known.ids.record_rejected(id);
         }
     }
 
-    fn remember(
+    fn store_id_and_token(
         &self,
-        number: usize,
+        operation_index: usize,
         operation: &PlannedOperation,
         id: Option<&Secret>,
         token: &CausalToken,
     ) {
-        let mut state = self.shared.board.state.lock();
+        let mut state = self.context.blackboard.state.lock();
         match (id, state.sessions.get_mut(&operation.session)) {
             (Some(id), Some(known)) if operation.action != Action::Create => {
-                known.give(IdName::Of(number), id.clone());
+                known.add_rotated_id(IdVersion::FromRotation(operation_index), id.clone());
             }
             (Some(id), _) => {
-                let known = Known::new(id.clone(), token.clone());
+                let known = KnownSession::new(id.clone(), token.clone());
                 state.sessions.insert(operation.session, known);
             }
             (None, _) => {}
         }
         if let Some(known) = state.sessions.get_mut(&operation.session) {
-            known.newest = token.clone();
-            known.own.insert(self.number.unwrap_or(u16::MAX), token.clone());
+            known.newest_token = token.clone();
+            known.client_tokens.insert(self.index.unwrap_or(u16::MAX), token.clone());
         }
     }
 
     /// Resends an update to the node that applied it, because only that node knows the idempotency key.
-    async fn repeat(
+    async fn retry_on_same_node(
         &mut self,
-        number: usize,
-        shows: IdName,
+        operation_index: usize,
+        presented_id: IdVersion,
         node: NodeId,
         request: sojourn_proto::session::v1::UpdateRequest,
     ) {
-        let shared = self.shared.clone();
-        let Some(maker) = shared.nodes.lock().get(usize::from(node.0)).cloned() else { return };
-        let insider = match self.insiders.entry(node) {
+        let context = self.context.clone();
+        let Some(target) = context.nodes.lock().get(usize::from(node.0)).cloned() else { return };
+        let direct_client = match self.direct_clients.entry(node) {
             Entry::Occupied(known) => known.into_mut(),
-            Entry::Vacant(place) => {
-                let Ok(insider) = Insider::new(&host(shared.region_name()), &maker) else { return };
-                place.insert(insider)
+            Entry::Vacant(entry) => {
+                let Ok(direct_client) = DirectClient::new(&client_host_name(context.region_name()), &target)
+                else {
+                    return;
+                };
+                entry.insert(direct_client)
             }
         };
-        shared.tale.tell(Happening::Invoked { operation: number, again: true, shows });
-        let answer = match insider.update(request).await {
-            Ok(done) => match shared.node_of(done.replica_id).await {
-                Some(node) => Answer::Acknowledged { node },
-                None => Answer::Unknown,
+        context.recorder.record(RunEvent::RequestSent {
+            operation: operation_index,
+            is_retry: true,
+            presented_id,
+        });
+        let result = match direct_client.update_session(request).await {
+            Ok(response) => match context.resolve_replica(response.replica_id).await {
+                Some(node) => RequestResult::Acknowledged { node },
+                None => RequestResult::Unknown,
             },
-            Err(_) => Answer::Unknown,
+            Err(_) => RequestResult::Unknown,
         };
-        shared.tale.tell(Happening::Answered { operation: number, again: true, answer });
+        context.recorder.record(RunEvent::RequestCompleted {
+            operation: operation_index,
+            is_retry: true,
+            result,
+        });
     }
 }
 
@@ -353,6 +393,6 @@ async fn set_policy(client: &Client, sessions_max: Option<u64>) {
     };
     // Retry, because nodes that are still joining reject the request.
     while set().await.is_err() {
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(RETRY_INTERVAL).await;
     }
 }

@@ -6,96 +6,104 @@ use std::collections::{BTreeMap, BTreeSet};
 use sojourn_client::{Changed, Client, Watch, WatchCursor, WatchEvent, WatchKind};
 
 use super::super::content::NAMESPACE;
-use super::{Clients, PAUSE};
-use crate::plan::{BORN, SessionId, operation_of};
-use crate::record::{FeedEvent, Happening};
+use super::{ClientContext, RETRY_INTERVAL};
+use crate::plan::{INITIAL_ATTRIBUTE, SessionId, operation_that_wrote};
+use crate::record::{FeedEvent, RunEvent};
 
 /// The client reconnects from its cursor after this many batches of events.
-const BATCHES_MAX: usize = 8;
+const BATCHES_PER_WATCH: usize = 8;
 /// How long opening the feed may take before the client retries.
-const BEGIN_TIMEOUT_MS: u32 = 5_000;
+const OPEN_TIMEOUT_MS: u32 = 5_000;
 /// Gives this client a random number stream that differs from those of other clients.
-const SEED: u64 = 0xfeed << 40;
+const CLIENT_SEED: u64 = 0xfeed << 40;
 
 /// Records the change feed's events until the run ends.
-pub(super) async fn follow(shared: Clients) {
-    let client = shared.connect(0, SEED + shared.region as u64).await;
-    let mut follower = Follower { shared, sessions: BTreeMap::new(), ended: BTreeSet::new() };
-    let mut watch = begin(&client, WatchCursor::default()).await;
-    follower.shared.board.state.lock().feeds_begun += 1;
+pub(super) async fn run_feed_client(context: ClientContext) {
+    let client = context.connect(0, CLIENT_SEED + context.region as u64).await;
+    let mut consumer =
+        FeedConsumer { context, sessions_by_key: BTreeMap::new(), early_revocations: BTreeSet::new() };
+    let mut watch = open_watch(&client, WatchCursor::default()).await;
+    consumer.context.blackboard.state.lock().feeds_started += 1;
     loop {
-        for _ in 0..BATCHES_MAX {
+        for _ in 0..BATCHES_PER_WATCH {
             // An error ends the watch, which is reopened below.
             let Some(Ok(events)) = watch.next().await else { break };
-            events.iter().for_each(|event| follower.tell(event));
+            events.iter().for_each(|event| consumer.record_event(event));
         }
-        watch = begin(&client, watch.cursor()).await;
+        watch = open_watch(&client, watch.cursor()).await;
     }
 }
 
-async fn begin(client: &Client, cursor: WatchCursor) -> Watch {
+async fn open_watch(client: &Client, cursor: WatchCursor) -> Watch {
     loop {
         let call = client.watch(NAMESPACE).include_values().from_cursor(cursor.clone());
-        match call.timeout_ms(BEGIN_TIMEOUT_MS).await {
+        match call.timeout_ms(OPEN_TIMEOUT_MS).await {
             Ok(watch) => return watch,
-            Err(_) => tokio::time::sleep(PAUSE).await,
+            Err(_) => tokio::time::sleep(RETRY_INTERVAL).await,
         }
     }
 }
 
 /// Maps change feed events to the plan's sessions and operations, and records them.
-struct Follower {
-    shared: Clients,
+struct FeedConsumer {
+    context: ClientContext,
     /// The sessions whose creation event has arrived, by session key.
-    sessions: BTreeMap<[u8; 16], SessionId>,
+    sessions_by_key: BTreeMap<[u8; 16], SessionId>,
     /// The keys of sessions whose revocation arrived before their creation. Writes from different nodes can
     /// arrive in any order.
-    ended: BTreeSet<[u8; 16]>,
+    early_revocations: BTreeSet<[u8; 16]>,
 }
 
-impl Follower {
-    fn tell(&mut self, event: &WatchEvent) {
+impl FeedConsumer {
+    fn record_event(&mut self, event: &WatchEvent) {
         let events = match &event.kind {
             WatchKind::Created(changed) => {
-                self.learn(event.key, changed);
-                let ended = self.ended.take(&event.key).and_then(|key| self.end_of(key));
-                written(event, changed).into_iter().chain(ended).collect()
+                self.register_session(event.key, changed);
+                let revocation =
+                    self.early_revocations.take(&event.key).and_then(|key| self.resolve_revocation(key));
+                attribute_write_events(event, changed).into_iter().chain(revocation).collect()
             }
-            WatchKind::Changed(changed) => written(event, changed),
-            WatchKind::Revoked { .. } => self.end_of(event.key).into_iter().collect(),
+            WatchKind::Changed(changed) => attribute_write_events(event, changed),
+            WatchKind::Revoked { .. } => self.resolve_revocation(event.key).into_iter().collect(),
             WatchKind::Missed { changes: true, .. } => vec![FeedEvent::Missed],
             _ => Vec::new(),
         };
-        let (region, partition) = (self.shared.region, event.partition);
+        let region = self.context.region;
+        let partition = event.partition;
         for event in events {
-            self.shared.tale.tell(Happening::Fed { region, partition, event });
+            self.context.recorder.record(RunEvent::FeedEventReceived { region, partition, event });
         }
     }
 
     /// Returns the revocation event for `key`. If the session is not known yet, remembers the revocation and
     /// returns `None`.
-    fn end_of(&mut self, key: [u8; 16]) -> Option<FeedEvent> {
-        let session = self.sessions.get(&key);
+    fn resolve_revocation(&mut self, key: [u8; 16]) -> Option<FeedEvent> {
+        let session = self.sessions_by_key.get(&key);
         if session.is_none() {
-            self.ended.insert(key);
+            self.early_revocations.insert(key);
         }
         session.map(|session| FeedEvent::Revoked { session: *session })
     }
 
     /// Maps `key` to its planned session. The value of the initial attribute identifies the operation that
     /// created the session.
-    fn learn(&mut self, key: [u8; 16], changed: &Changed) {
-        let born = changed.attributes.iter().find(|change| change.name == BORN);
-        let number = born.and_then(|change| operation_of(change.value.as_ref()?.as_bytes()));
-        if let Some(created) = number.and_then(|number| self.shared.plan.operations.get(number)) {
-            self.sessions.insert(key, created.session);
+    fn register_session(&mut self, key: [u8; 16], changed: &Changed) {
+        let initial_attribute = changed.attributes.iter().find(|change| change.name == INITIAL_ATTRIBUTE);
+        let number =
+            initial_attribute.and_then(|change| operation_that_wrote(change.value.as_ref()?.as_bytes()));
+        if let Some(created) = number.and_then(|number| self.context.plan.operations.get(number)) {
+            self.sessions_by_key.insert(key, created.session);
         }
     }
 }
 
-fn written(event: &WatchEvent, changed: &Changed) -> Vec<FeedEvent> {
+fn attribute_write_events(event: &WatchEvent, changed: &Changed) -> Vec<FeedEvent> {
     let Some(at_ms) = event.at_ms else { return Vec::new() };
-    let numbers =
-        changed.attributes.iter().filter_map(|change| operation_of(change.value.as_ref()?.as_bytes()));
-    numbers.map(|operation| FeedEvent::Wrote { operation, replica: event.replica_id, at_ms }).collect()
+    let numbers = changed
+        .attributes
+        .iter()
+        .filter_map(|change| operation_that_wrote(change.value.as_ref()?.as_bytes()));
+    numbers
+        .map(|operation| FeedEvent::AttributeWritten { operation, replica: event.replica_id, at_ms })
+        .collect()
 }

@@ -7,95 +7,109 @@ use sojourn_node::session::ReplicaId;
 use sojourn_node::store::{Crash, SimDisk};
 
 use super::super::node::SimNode;
-use super::super::world::{Key, World};
-use super::acting::{Acting, Begun, Progress};
+use super::super::world::{ClusterKeyChoice, World};
+use super::active_fault::{ActiveFault, FaultProgress, MaybeActiveFault};
 use crate::plan::{Fault, NodeId};
-use crate::record::{Happening, LostDisk, NodeState};
+use crate::record::{DiskLoss, NodeState, RunEvent};
 use crate::run::RunError;
 
 /// How long a node drains before it is removed.
 const DRAIN_US: u64 = 4_000_000;
 /// How long a removed node may take to exit.
-const END_US_MAX: u64 = 10_000_000;
+const EXIT_TIMEOUT_US: u64 = 10_000_000;
 
-pub(super) fn begin(world: &mut World, _number: usize, fault: &Fault) -> Result<Begun, RunError> {
+pub(super) fn inject(
+    world: &mut World,
+    _fault_index: usize,
+    fault: &Fault,
+) -> Result<MaybeActiveFault, RunError> {
     Ok(match fault {
         Fault::AddNode { region } => {
             let region = usize::from(*region);
             if region >= world.plan.shape.regions.len() {
                 return Ok(None);
             }
-            let added = add(world, region)?;
-            Some(Box::new(Joining { added: vec![added] }))
+            let added = add_empty_node(world, region)?;
+            Some(Box::new(AddNodesFault { added_nodes: vec![added] }))
         }
-        Fault::RemoveNode { node } => Removal::begin(world, *node)
-            .map(|removal| -> Box<dyn Acting> { Box::new(Leaving { removal, is_removed: false }) }),
-        Fault::ReplaceNode { node } => replace(world, *node),
-        Fault::RegionLost { region } => lose(world, usize::from(*region)),
+        Fault::RemoveNode { node } => {
+            NodeRemoval::start(world, *node).map(|removal| -> Box<dyn ActiveFault> {
+                Box::new(RemoveNodeFault { removal, is_removed: false })
+            })
+        }
+        Fault::ReplaceNode { node } => inject_node_replacement(world, *node),
+        Fault::RegionLost { region } => inject_region_loss(world, usize::from(*region)),
         _ => None,
     })
 }
 
 /// Adds a node with an empty disk and a new name.
-fn add(world: &mut World, region: usize) -> Result<NodeId, RunError> {
-    let name = format!("{}-{}", world.region_name(region), world.of_region(region).len() + 1);
-    world.add_node(name, region, SimDisk::new(), Key::Clusters)
+fn add_empty_node(world: &mut World, region: usize) -> Result<NodeId, RunError> {
+    let name = format!("{}-{}", world.region_name(region), world.nodes_in_region(region).len() + 1);
+    world.add_node(name, region, SimDisk::new(), ClusterKeyChoice::Correct)
 }
 
-struct Joining {
-    added: Vec<NodeId>,
+struct AddNodesFault {
+    added_nodes: Vec<NodeId>,
 }
 
-impl Acting for Joining {
-    fn is_felt(&self, world: &World) -> bool {
-        self.added.iter().all(|id| world.node(*id).is_some_and(|node| node.state() == NodeState::Up))
+impl ActiveFault for AddNodesFault {
+    fn has_had_effect(&self, world: &World) -> bool {
+        self.added_nodes.iter().all(|id| world.node(*id).is_some_and(|node| node.state() == NodeState::Up))
     }
 
-    fn go_on(&mut self, world: &mut World, ending: bool) -> Result<Progress, RunError> {
-        Ok(if ending && self.is_felt(world) { Progress::Over } else { Progress::GoesOn })
+    fn tick(&mut self, world: &mut World, ending: bool) -> Result<FaultProgress, RunError> {
+        Ok(if ending && self.has_had_effect(world) { FaultProgress::Finished } else { FaultProgress::Active })
     }
 }
 
 /// A node removal in progress. The node drains, is removed from the membership, and then exits.
-pub(super) struct Removal {
+pub(super) struct NodeRemoval {
     pub(super) node: Arc<SimNode>,
     replica: ReplicaId,
-    step: Step,
+    step: RemovalStep,
 }
 
-enum Step {
+enum RemovalStep {
     /// Waiting for the drain change with this sequence number to complete.
-    Drains(u64),
+    Drain(u64),
     /// Letting the node hand over its partitions, until this time in microseconds.
-    HandsOver(u64),
+    Handover(u64),
     /// Waiting for the removal with this sequence number to complete.
-    IsRemoved(u64),
+    Removal(u64),
     /// Waiting for the node to exit, until this deadline in microseconds.
-    Ends(u64),
+    Exit(u64),
 }
 
-impl Removal {
+impl NodeRemoval {
     /// Starts removing a node. Returns `None` if the node cannot be claimed or its region has no other ready
     /// node.
-    pub(super) fn begin(world: &mut World, node: NodeId) -> Option<Self> {
-        let (node, replica) = claim_dispensable(world, node)?;
+    pub(super) fn start(world: &mut World, node: NodeId) -> Option<Self> {
+        let (node, replica) = claim_removable_node(world, node)?;
         let change = Change::SetState { replica, state: MemberState::Draining };
-        let step = Step::Drains(world.board.ask_for(change));
+        let step = RemovalStep::Drain(world.blackboard.request_change(change));
         Some(Self { node, replica, step })
     }
 
     /// Advances the removal by one tick. Returns `true` once the node has been removed, and has exited or
     /// timed out.
-    pub(super) fn go_on(&mut self, world: &mut World) -> bool {
-        let (now_us, made) = (world.now_us(), world.board.state.lock().changes_made);
+    pub(super) fn tick(&mut self, world: &mut World) -> bool {
+        let now_us = world.now_us();
+        let changes_completed = world.blackboard.state.lock().changes_completed;
         match self.step {
-            Step::Drains(change) if made >= change => self.step = Step::HandsOver(now_us + DRAIN_US),
-            Step::HandsOver(until_us) if now_us >= until_us => {
-                let change = Change::SetState { replica: self.replica, state: MemberState::Removed };
-                self.step = Step::IsRemoved(world.board.ask_for(change));
+            RemovalStep::Drain(change) if changes_completed >= change => {
+                self.step = RemovalStep::Handover(now_us + DRAIN_US)
             }
-            Step::IsRemoved(change) if made >= change => self.step = Step::Ends(now_us + END_US_MAX),
-            Step::Ends(until_us) if now_us >= until_us || !self.node.is_running() => return true,
+            RemovalStep::Handover(until_us) if now_us >= until_us => {
+                let change = Change::SetState { replica: self.replica, state: MemberState::Removed };
+                self.step = RemovalStep::Removal(world.blackboard.request_change(change));
+            }
+            RemovalStep::Removal(change) if changes_completed >= change => {
+                self.step = RemovalStep::Exit(now_us + EXIT_TIMEOUT_US)
+            }
+            RemovalStep::Exit(until_us) if now_us >= until_us || !self.node.is_running() => {
+                return true;
+            }
             _ => {}
         }
         false
@@ -104,144 +118,157 @@ impl Removal {
 
 /// Claims a running node if its region has another ready, unclaimed node. Returns the node and its replica
 /// ID.
-pub(super) fn claim_dispensable(world: &mut World, node: NodeId) -> Option<(Arc<SimNode>, ReplicaId)> {
+pub(super) fn claim_removable_node(world: &mut World, node: NodeId) -> Option<(Arc<SimNode>, ReplicaId)> {
     let region = world.node(node)?.region;
-    let others = world.of_region(region).into_iter().filter(|other| {
-        other.id != node && other.state() == NodeState::Up && !world.claimed.contains(&other.id)
+    let others = world.nodes_in_region(region).into_iter().filter(|other| {
+        other.id != node && other.state() == NodeState::Up && !world.claimed_nodes.contains(&other.id)
     });
     if others.count() == 0 {
         return None;
     }
     let replica = replica_of(world, node)?;
-    Some((world.claim(node)?, replica))
+    Some((world.claim_node(node)?, replica))
 }
 
 /// Returns the replica ID in a node's latest status report.
 pub(super) fn replica_of(world: &World, node: NodeId) -> Option<ReplicaId> {
-    let replica = world.board.state.lock().reports.get(&node)?.replica;
+    let replica = world.blackboard.state.lock().reports.get(&node)?.replica_id;
     u16::try_from(replica).ok().filter(|replica| *replica > 0).map(ReplicaId)
 }
 
-struct Leaving {
-    removal: Removal,
+struct RemoveNodeFault {
+    removal: NodeRemoval,
     is_removed: bool,
 }
 
-impl Acting for Leaving {
-    fn is_felt(&self, _: &World) -> bool {
+impl ActiveFault for RemoveNodeFault {
+    fn has_had_effect(&self, _: &World) -> bool {
         self.is_removed
     }
 
-    fn go_on(&mut self, world: &mut World, ending: bool) -> Result<Progress, RunError> {
-        if !self.is_removed && self.removal.go_on(world) {
+    fn tick(&mut self, world: &mut World, ending: bool) -> Result<FaultProgress, RunError> {
+        if !self.is_removed && self.removal.tick(world) {
             self.is_removed = true;
             let node = self.removal.node.clone();
             world.cut_power(&node, Crash::Clean);
-            world.tale.tell(Happening::DiskLost { node: node.id, lost: LostDisk::All });
+            world.recorder.record(RunEvent::DiskDataLost { node: node.id, loss: DiskLoss::All });
             node.set_state(NodeState::Removed);
-            world.claimed.remove(&node.id);
+            world.claimed_nodes.remove(&node.id);
         }
-        Ok(if ending && self.is_removed { Progress::Over } else { Progress::GoesOn })
+        Ok(if ending && self.is_removed { FaultProgress::Finished } else { FaultProgress::Active })
     }
 }
 
 /// Wipes a node's disk and requests its removal. When the fault ends, the node rejoins under the same name.
-fn replace(world: &mut World, node: NodeId) -> Begun {
-    let (node, replica) = claim_dispensable(world, node)?;
+fn inject_node_replacement(world: &mut World, node: NodeId) -> MaybeActiveFault {
+    let (node, replica) = claim_removable_node(world, node)?;
     world.cut_power(&node, Crash::Clean);
     *node.disk.lock() = SimDisk::new();
-    world.tale.tell(Happening::DiskLost { node: node.id, lost: LostDisk::All });
-    let removed = world.board.ask_for(Change::SetState { replica, state: MemberState::Removed });
-    Some(Box::new(Replacement { node, removed, is_started: false }))
+    world.recorder.record(RunEvent::DiskDataLost { node: node.id, loss: DiskLoss::All });
+    let removal_sequence =
+        world.blackboard.request_change(Change::SetState { replica, state: MemberState::Removed });
+    Some(Box::new(ReplaceNodeFault { node, removal_sequence, is_started: false }))
 }
 
-struct Replacement {
+struct ReplaceNodeFault {
     node: Arc<SimNode>,
     /// The sequence number of the change that removes the old replica.
-    removed: u64,
+    removal_sequence: u64,
     is_started: bool,
 }
 
-impl Acting for Replacement {
-    fn is_felt(&self, _: &World) -> bool {
+impl ActiveFault for ReplaceNodeFault {
+    fn has_had_effect(&self, _: &World) -> bool {
         true
     }
 
-    fn go_on(&mut self, world: &mut World, ending: bool) -> Result<Progress, RunError> {
+    fn tick(&mut self, world: &mut World, ending: bool) -> Result<FaultProgress, RunError> {
         if self.is_started && self.node.state() == NodeState::Up {
-            world.claimed.remove(&self.node.id);
-            return Ok(Progress::Over);
+            world.claimed_nodes.remove(&self.node.id);
+            return Ok(FaultProgress::Finished);
         }
-        if ending && !self.is_started && world.board.state.lock().changes_made >= self.removed {
+        if ending
+            && !self.is_started
+            && world.blackboard.state.lock().changes_completed >= self.removal_sequence
+        {
             self.is_started = true;
-            world.start(&self.node);
+            world.start_node(&self.node);
         }
-        Ok(Progress::GoesOn)
+        Ok(FaultProgress::Active)
     }
 }
 
 /// Destroys all nodes and disks of a region. This requires at least three regions and a healthy cluster, so
 /// that a majority of the voters survives.
-fn lose(world: &mut World, region: usize) -> Begun {
-    let lost: Vec<_> = world.of_region(region);
-    let lost: Vec<_> = lost.into_iter().filter(|node| node.state() != NodeState::Removed).collect();
+fn inject_region_loss(world: &mut World, region: usize) -> MaybeActiveFault {
+    let lost_nodes: Vec<_> = world.nodes_in_region(region);
+    let lost_nodes: Vec<_> =
+        lost_nodes.into_iter().filter(|node| node.state() != NodeState::Removed).collect();
     let regions = world.plan.shape.regions.len();
     let others_up = world
         .members()
         .iter()
         .filter(|node| node.region != region)
-        .all(|node| node.state() == NodeState::Up && !world.claimed.contains(&node.id));
-    let whole = lost.iter().all(|node| node.is_running() && !world.claimed.contains(&node.id));
-    if regions < 3 || lost.is_empty() || !whole || !others_up {
+        .all(|node| node.state() == NodeState::Up && !world.claimed_nodes.contains(&node.id));
+    let is_region_intact =
+        lost_nodes.iter().all(|node| node.is_running() && !world.claimed_nodes.contains(&node.id));
+    if regions < 3 || lost_nodes.is_empty() || !is_region_intact || !others_up {
         return None;
     }
-    let replicas: Option<Vec<_>> = lost.iter().map(|node| replica_of(world, node.id)).collect();
+    let replicas: Option<Vec<_>> = lost_nodes.iter().map(|node| replica_of(world, node.id)).collect();
     let replicas = replicas?;
-    for node in &lost {
-        world.claimed.insert(node.id);
+    for node in &lost_nodes {
+        world.claimed_nodes.insert(node.id);
         world.cut_power(node, Crash::Clean);
-        world.tale.tell(Happening::DiskLost { node: node.id, lost: LostDisk::All });
+        world.recorder.record(RunEvent::DiskDataLost { node: node.id, loss: DiskLoss::All });
     }
-    Some(Box::new(Lost { lost, replicas, region, asked: None, joining: None }))
+    Some(Box::new(RegionLostFault {
+        lost_nodes,
+        replicas,
+        region,
+        removal_sequence: None,
+        replacements: None,
+    }))
 }
 
 /// A destroyed region. When the fault ends, its nodes are removed and replaced with empty ones.
-struct Lost {
-    lost: Vec<Arc<SimNode>>,
+struct RegionLostFault {
+    lost_nodes: Vec<Arc<SimNode>>,
     replicas: Vec<ReplicaId>,
     region: usize,
     /// The sequence number of the last removal, once the removals have been requested.
-    asked: Option<u64>,
-    joining: Option<Joining>,
+    removal_sequence: Option<u64>,
+    replacements: Option<AddNodesFault>,
 }
 
-impl Acting for Lost {
-    fn is_felt(&self, _: &World) -> bool {
+impl ActiveFault for RegionLostFault {
+    fn has_had_effect(&self, _: &World) -> bool {
         true
     }
 
-    fn go_on(&mut self, world: &mut World, ending: bool) -> Result<Progress, RunError> {
-        if let Some(joining) = &mut self.joining {
-            return joining.go_on(world, ending);
+    fn tick(&mut self, world: &mut World, ending: bool) -> Result<FaultProgress, RunError> {
+        if let Some(joining) = &mut self.replacements {
+            return joining.tick(world, ending);
         }
         if !ending {
-            return Ok(Progress::GoesOn);
+            return Ok(FaultProgress::Active);
         }
-        let Some(asked) = self.asked else {
+        let Some(removal_sequence) = self.removal_sequence else {
             for replica in &self.replicas {
                 let change = Change::SetState { replica: *replica, state: MemberState::Removed };
-                self.asked = Some(world.board.ask_for(change));
+                self.removal_sequence = Some(world.blackboard.request_change(change));
             }
-            return Ok(Progress::GoesOn);
+            return Ok(FaultProgress::Active);
         };
-        if world.board.state.lock().changes_made >= asked {
-            for node in &self.lost {
+        if world.blackboard.state.lock().changes_completed >= removal_sequence {
+            for node in &self.lost_nodes {
                 node.set_state(NodeState::Removed);
-                world.claimed.remove(&node.id);
+                world.claimed_nodes.remove(&node.id);
             }
-            let added: Result<_, _> = self.lost.iter().map(|_| add(world, self.region)).collect();
-            self.joining = Some(Joining { added: added? });
+            let added: Result<_, _> =
+                self.lost_nodes.iter().map(|_| add_empty_node(world, self.region)).collect();
+            self.replacements = Some(AddNodesFault { added_nodes: added? });
         }
-        Ok(Progress::GoesOn)
+        Ok(FaultProgress::Active)
     }
 }

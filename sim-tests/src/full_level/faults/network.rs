@@ -1,110 +1,134 @@
 //! Network faults: partitions, packet loss, delays, connection resets and overload.
 
 use super::super::world::World;
-use super::acting::{Begun, Simple};
-use crate::env::{Effect, HostId, Way};
-use crate::plan::{Cut, Fault, NodeId};
+use super::active_fault::{MaybeActiveFault, SimpleFault};
+use crate::env::{DirectedLink, HostId, LinkEffect};
+use crate::plan::{Fault, NodeId, PartitionMode};
 
-pub(super) fn begin(world: &mut World, number: usize, fault: &Fault) -> Begun {
+pub(super) fn inject(world: &mut World, fault_index: usize, fault: &Fault) -> MaybeActiveFault {
     match fault {
         Fault::RegionCut { region, cut } => {
             let region = usize::from(*region);
             let (inside, outside): (Vec<_>, Vec<_>) =
-                world.placed_hosts().into_iter().partition(|(_, of)| *of == region);
-            affect(world, number, &both_ways(&hosts(&inside), &hosts(&outside)), effect(*cut))
+                world.hosts_with_regions().into_iter().partition(|(_, host_region)| *host_region == region);
+            inject_link_effect(
+                world,
+                fault_index,
+                &links_between(&host_ids(&inside), &host_ids(&outside)),
+                to_link_effect(*cut),
+            )
         }
         Fault::Partition { left, cut } => {
-            let (left, right) = split(world, left, &[]);
-            affect(world, number, &both_ways(&left, &right), effect(*cut))
+            let (left, right) = split_hosts(world, left, &[]);
+            inject_link_effect(world, fault_index, &links_between(&left, &right), to_link_effect(*cut))
         }
         Fault::Bridge { node, left } => {
-            let (left, right) = split(world, left, &[*node]);
-            affect(world, number, &both_ways(&left, &right), Effect::Drop)
+            let (left, right) = split_hosts(world, left, &[*node]);
+            inject_link_effect(world, fault_index, &links_between(&left, &right), LinkEffect::Drop)
         }
-        Fault::OneWay { from, to } => affect(world, number, &one_way(world, *from, *to)?, Effect::Drop),
-        Fault::Clog { from, to } => affect(world, number, &one_way(world, *from, *to)?, Effect::Hold),
+        Fault::OneWay { from, to } => {
+            inject_link_effect(world, fault_index, &one_way_link(world, *from, *to)?, LinkEffect::Drop)
+        }
+        Fault::Clog { from, to } => {
+            inject_link_effect(world, fault_index, &one_way_link(world, *from, *to)?, LinkEffect::Hold)
+        }
         Fault::Loss { permille } => {
-            world.wire.lose(number, *permille);
-            felt_by_wire()
+            world.fault_layer.set_packet_loss(fault_index, *permille);
+            passive_fault()
         }
-        Fault::Delay { extra_ms } => delay(world, number, *extra_ms),
+        Fault::Delay { extra_ms } => inject_delay(world, fault_index, *extra_ms),
         Fault::Reset { a, b } => {
-            let (a, b) = (world.node(*a)?.host, world.node(*b)?.host);
-            let hit = world.wire.reset(a, b);
-            hit.then_some(Box::new(Simple { is_felt: |_: &World| true, end: |_: &mut World| {} }))
+            let a = world.node(*a)?.host;
+            let b = world.node(*b)?.host;
+            let hit = world.fault_layer.reset_connections(a, b);
+            hit.then_some(Box::new(SimpleFault {
+                has_had_effect: |_: &World| true,
+                on_end: |_: &mut World| {},
+            }))
         }
-        Fault::Overload { region } => overload(world, usize::from(*region)),
+        Fault::Overload { region } => inject_overload(world, usize::from(*region)),
         _ => None,
     }
 }
 
-fn delay(world: &mut World, number: usize, extra_ms: u64) -> Begun {
-    let hosts = world.placed_hosts();
-    let ways = hosts.iter().flat_map(|(a, of_a)| {
-        let elsewhere = hosts.iter().filter(move |(_, of_b)| of_b != of_a);
-        elsewhere.map(move |(b, _)| (*a, *b))
+fn inject_delay(world: &mut World, fault_index: usize, extra_ms: u64) -> MaybeActiveFault {
+    let hosts = world.hosts_with_regions();
+    let links = hosts.iter().flat_map(|(a, region_a)| {
+        let remote_hosts = hosts.iter().filter(move |(_, region_b)| region_b != region_a);
+        remote_hosts.map(move |(b, _)| (*a, *b))
     });
-    world.wire.affect(number, &ways.collect::<Vec<_>>(), Effect::Slow);
-    world.delay(extra_ms);
-    Some(Box::new(Simple { is_felt: |_: &World| false, end: |world: &mut World| world.delay(0) }))
+    world.fault_layer.add_effect(fault_index, &links.collect::<Vec<_>>(), LinkEffect::Delay);
+    world.set_extra_wan_latency_ms(extra_ms);
+    Some(Box::new(SimpleFault {
+        has_had_effect: |_: &World| false,
+        on_end: |world: &mut World| world.set_extra_wan_latency_ms(0),
+    }))
 }
 
-fn overload(world: &mut World, region: usize) -> Begun {
-    if world.board.overload.borrow().is_some() {
+fn inject_overload(world: &mut World, region: usize) -> MaybeActiveFault {
+    if world.blackboard.overloaded_region.borrow().is_some() {
         return None;
     }
-    let before = world.board.state.lock().load_answers;
-    world.board.overload.send_replace(Some(region));
-    Some(Box::new(Simple {
-        is_felt: move |world: &World| world.board.state.lock().load_answers > before,
-        end: |world: &mut World| {
-            world.board.overload.send_replace(None);
+    let successes_before = world.blackboard.state.lock().load_success_count;
+    world.blackboard.overloaded_region.send_replace(Some(region));
+    Some(Box::new(SimpleFault {
+        has_had_effect: move |world: &World| {
+            world.blackboard.state.lock().load_success_count > successes_before
+        },
+        on_end: |world: &mut World| {
+            world.blackboard.overloaded_region.send_replace(None);
         },
     }))
 }
 
-fn affect(world: &World, number: usize, ways: &[Way], effect: Effect) -> Begun {
-    if ways.is_empty() {
+fn inject_link_effect(
+    world: &World,
+    fault_index: usize,
+    links: &[DirectedLink],
+    effect: LinkEffect,
+) -> MaybeActiveFault {
+    if links.is_empty() {
         return None;
     }
-    world.wire.affect(number, ways, effect);
-    felt_by_wire()
+    world.fault_layer.add_effect(fault_index, links, effect);
+    passive_fault()
 }
 
 /// Returns a fault with no logic of its own. The fault layer reports when it affects a message, and the
 /// scheduler clears it at the end.
-fn felt_by_wire() -> Begun {
-    Some(Box::new(Simple { is_felt: |_: &World| false, end: |_: &mut World| {} }))
+fn passive_fault() -> MaybeActiveFault {
+    Some(Box::new(SimpleFault { has_had_effect: |_: &World| false, on_end: |_: &mut World| {} }))
 }
 
-fn effect(cut: Cut) -> Effect {
-    match cut {
-        Cut::Drop => Effect::Drop,
-        Cut::Hold => Effect::Hold,
+fn to_link_effect(mode: PartitionMode) -> LinkEffect {
+    match mode {
+        PartitionMode::Drop => LinkEffect::Drop,
+        PartitionMode::Hold => LinkEffect::Hold,
     }
 }
 
-fn hosts(placed: &[(HostId, usize)]) -> Vec<HostId> {
-    placed.iter().map(|(host, _)| *host).collect()
+fn host_ids(hosts_with_regions: &[(HostId, usize)]) -> Vec<HostId> {
+    hosts_with_regions.iter().map(|(host, _)| *host).collect()
 }
 
 /// Splits the nodes' hosts into those in `left` and all others. The nodes in `excluded` are on neither side.
-fn split(world: &World, left: &[NodeId], without: &[NodeId]) -> (Vec<HostId>, Vec<HostId>) {
+fn split_hosts(world: &World, left: &[NodeId], excluded: &[NodeId]) -> (Vec<HostId>, Vec<HostId>) {
     let nodes = world.nodes();
     let (left, right): (Vec<_>, Vec<_>) =
-        nodes.iter().filter(|node| !without.contains(&node.id)).partition(|node| left.contains(&node.id));
+        nodes.iter().filter(|node| !excluded.contains(&node.id)).partition(|node| left.contains(&node.id));
     let hosts = |nodes: Vec<&std::sync::Arc<super::super::node::SimNode>>| {
         nodes.into_iter().map(|node| node.host).collect()
     };
     (hosts(left), hosts(right))
 }
 
-fn one_way(world: &World, from: NodeId, to: NodeId) -> Option<Vec<Way>> {
-    let (from, to) = (world.node(from)?.host, world.node(to)?.host);
+fn one_way_link(world: &World, from: NodeId, to: NodeId) -> Option<Vec<DirectedLink>> {
+    let from = world.node(from)?.host;
+    let to = world.node(to)?.host;
     (from != to).then(|| vec![(from, to)])
 }
 
 /// Returns the links between every host in `left` and every host in `right`, in both directions.
-pub(super) fn both_ways(left: &[HostId], right: &[HostId]) -> Vec<Way> {
+pub(super) fn links_between(left: &[HostId], right: &[HostId]) -> Vec<DirectedLink> {
     left.iter().flat_map(|a| right.iter().flat_map(move |b| [(*a, *b), (*b, *a)])).collect()
 }

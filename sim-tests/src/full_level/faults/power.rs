@@ -4,154 +4,161 @@ use std::sync::Arc;
 
 use sojourn_node::store::Crash;
 
-use super::super::node::{Life, SimNode};
+use super::super::node::{ProcessState, SimNode};
 use super::super::world::World;
-use super::acting::{Acting, Begun, Progress, Simple};
-use super::network::both_ways;
-use crate::env::Effect;
+use super::active_fault::{ActiveFault, FaultProgress, MaybeActiveFault, SimpleFault};
+use super::network::links_between;
+use crate::env::LinkEffect;
 use crate::plan::{Fault, NodeId};
 use crate::record::NodeState;
 use crate::run::RunError;
 
 /// How long a rolling restart waits for each node.
-const RESTART_US_MAX: u64 = 30_000_000;
+const RESTART_TIMEOUT_US: u64 = 30_000_000;
 
-pub(super) fn begin(world: &mut World, number: usize, fault: &Fault) -> Begun {
+pub(super) fn inject(world: &mut World, fault_index: usize, fault: &Fault) -> MaybeActiveFault {
     match fault {
         Fault::PowerLoss { node, torn } => {
-            let seed = world.plan.seed.wrapping_add(number as u64);
+            let seed = world.plan.seed.wrapping_add(fault_index as u64);
             let crash = if *torn { Crash::Torn { seed } } else { Crash::Clean };
-            let node = world.claim(*node)?;
-            off(world, vec![node], crash)
+            let node = world.claim_node(*node)?;
+            inject_power_loss(world, vec![node], crash)
         }
         Fault::LongOutage { node } => {
-            let node = world.claim(*node)?;
-            off(world, vec![node], Crash::Clean)
+            let node = world.claim_node(*node)?;
+            inject_power_loss(world, vec![node], Crash::Clean)
         }
         Fault::RegionPowerLoss { region } => {
-            let of_region = world.of_region(usize::from(*region));
-            let claimed: Vec<_> = of_region.iter().filter_map(|node| world.claim(node.id)).collect();
-            if claimed.is_empty() { None } else { off(world, claimed, Crash::Clean) }
+            let region_nodes = world.nodes_in_region(usize::from(*region));
+            let claimed: Vec<_> = region_nodes.iter().filter_map(|node| world.claim_node(node.id)).collect();
+            if claimed.is_empty() { None } else { inject_power_loss(world, claimed, Crash::Clean) }
         }
         Fault::ZoneLoss { node } => {
-            let zone = world.plan.shape.zone_mates(*node);
-            let claimed: Vec<_> = zone.into_iter().filter_map(|node| world.claim(node)).collect();
-            if claimed.is_empty() { None } else { off(world, claimed, Crash::Clean) }
+            let zone = world.plan.shape.nodes_in_same_zone(*node);
+            let claimed: Vec<_> = zone.into_iter().filter_map(|node| world.claim_node(node)).collect();
+            if claimed.is_empty() { None } else { inject_power_loss(world, claimed, Crash::Clean) }
         }
-        Fault::Pause { node } => pause(world, number, *node),
+        Fault::Pause { node } => inject_pause(world, fault_index, *node),
         Fault::ClockDrift { node, ppm } => {
             let node = world.node(*node)?;
-            node.clock.drift(*ppm);
-            let read = node.clone();
-            Some(Box::new(Simple {
-                is_felt: move |_: &World| {
-                    read.clock.is_read() && read.clock.offset_ms() != read.planned_offset_ms
+            node.clock.set_drift_ppm(*ppm);
+            let skewed_node = node.clone();
+            Some(Box::new(SimpleFault {
+                has_had_effect: move |_: &World| {
+                    skewed_node.clock.was_read()
+                        && skewed_node.clock.offset_ms() != skewed_node.planned_offset_ms
                 },
-                end: move |_: &mut World| node.clock.set_offset_ms(node.planned_offset_ms),
+                on_end: move |_: &mut World| node.clock.set_offset_ms(node.planned_offset_ms),
             }))
         }
-        Fault::ClockStep { node, by_ms } => step_clock(world, *node, *by_ms),
+        Fault::ClockStep { node, by_ms } => inject_clock_step(world, *node, *by_ms),
         Fault::BootClockBack { node, by_ms } => {
-            let node = world.claim(*node)?;
+            let node = world.claim_node(*node)?;
             world.cut_power(&node, Crash::Clean);
             node.clock.step(i64::try_from(*by_ms).map_or(0, |by_ms| -by_ms));
-            world.start(&node);
-            let read = node.clone();
-            Some(Box::new(Simple {
-                is_felt: move |_: &World| read.clock.is_read(),
-                end: move |world: &mut World| {
+            world.start_node(&node);
+            let skewed_node = node.clone();
+            Some(Box::new(SimpleFault {
+                has_had_effect: move |_: &World| skewed_node.clock.was_read(),
+                on_end: move |world: &mut World| {
                     node.clock.set_offset_ms(node.planned_offset_ms);
-                    world.claimed.remove(&node.id);
+                    world.claimed_nodes.remove(&node.id);
                 },
             }))
         }
-        Fault::RollingRestart => Some(Box::new(Rolling {
-            left: world.members().iter().map(|node| node.id).collect(),
-            present: None,
-            restarted: 0,
+        Fault::RollingRestart => Some(Box::new(RollingRestartFault {
+            remaining_nodes: world.members().iter().map(|node| node.id).collect(),
+            current_restart: None,
+            restarted_count: 0,
         })),
         _ => None,
     }
 }
 
-fn step_clock(world: &World, node: NodeId, by_ms: i64) -> Begun {
+fn inject_clock_step(world: &World, node: NodeId, by_ms: i64) -> MaybeActiveFault {
     let node = world.node(node)?;
     node.clock.step(by_ms);
-    let read = node.clone();
-    Some(Box::new(Simple {
-        is_felt: move |_: &World| read.clock.is_read(),
-        end: move |_: &mut World| node.clock.set_offset_ms(node.planned_offset_ms),
+    let skewed_node = node.clone();
+    Some(Box::new(SimpleFault {
+        has_had_effect: move |_: &World| skewed_node.clock.was_read(),
+        on_end: move |_: &mut World| node.clock.set_offset_ms(node.planned_offset_ms),
     }))
 }
 
 /// Cuts the power of nodes that the caller has claimed. They restart when the fault ends.
-pub(super) fn off(world: &mut World, nodes: Vec<Arc<SimNode>>, crash: Crash) -> Begun {
+pub(super) fn inject_power_loss(
+    world: &mut World,
+    nodes: Vec<Arc<SimNode>>,
+    crash: Crash,
+) -> MaybeActiveFault {
     nodes.iter().for_each(|node| world.cut_power(node, crash));
-    Some(Box::new(Simple {
-        is_felt: |_: &World| true,
-        end: move |world: &mut World| {
+    Some(Box::new(SimpleFault {
+        has_had_effect: |_: &World| true,
+        on_end: move |world: &mut World| {
             for node in &nodes {
-                world.start(node);
-                world.claimed.remove(&node.id);
+                world.start_node(node);
+                world.claimed_nodes.remove(&node.id);
             }
         },
     }))
 }
 
-fn pause(world: &mut World, number: usize, node: NodeId) -> Begun {
-    let node = world.claim(node)?;
+fn inject_pause(world: &mut World, fault_index: usize, node: NodeId) -> MaybeActiveFault {
+    let node = world.claim_node(node)?;
     let others: Vec<_> = world.all_hosts().into_iter().filter(|host| *host != node.host).collect();
-    world.wire.affect(number, &both_ways(&[node.host], &others), Effect::Hold);
-    node.freezer.set(true);
+    world.fault_layer.add_effect(fault_index, &links_between(&[node.host], &others), LinkEffect::Hold);
+    node.freezer.set_frozen(true);
     node.set_state(NodeState::Paused);
     let frozen = node.clone();
-    Some(Box::new(Simple {
-        is_felt: move |_: &World| frozen.freezer.held_something(),
-        end: move |world: &mut World| {
-            node.freezer.set(false);
+    Some(Box::new(SimpleFault {
+        has_had_effect: move |_: &World| frozen.freezer.has_blocked_task(),
+        on_end: move |world: &mut World| {
+            node.freezer.set_frozen(false);
             node.set_state(NodeState::Unready);
-            world.claimed.remove(&node.id);
+            world.claimed_nodes.remove(&node.id);
         },
     }))
 }
 
 /// Restarts all members gracefully, one at a time.
-struct Rolling {
-    left: Vec<NodeId>,
+struct RollingRestartFault {
+    remaining_nodes: Vec<NodeId>,
     /// The node being restarted, its start count before the restart, and when its shutdown was requested in
     /// microseconds.
-    present: Option<(Arc<SimNode>, u32, u64)>,
-    restarted: u32,
+    current_restart: Option<(Arc<SimNode>, u32, u64)>,
+    restarted_count: u32,
 }
 
-impl Acting for Rolling {
-    fn is_felt(&self, _: &World) -> bool {
-        self.restarted > 0
+impl ActiveFault for RollingRestartFault {
+    fn has_had_effect(&self, _: &World) -> bool {
+        self.restarted_count > 0
     }
 
-    fn go_on(&mut self, world: &mut World, _: bool) -> Result<Progress, RunError> {
-        let Some((node, start, since_us)) = self.present.take() else {
-            if self.left.is_empty() {
-                return Ok(Progress::Over);
+    fn tick(&mut self, world: &mut World, _: bool) -> Result<FaultProgress, RunError> {
+        let Some((node, start_count, since_us)) = self.current_restart.take() else {
+            if self.remaining_nodes.is_empty() {
+                return Ok(FaultProgress::Finished);
             }
-            let next = self.left.remove(0);
-            if let Some(node) = world.claim(next).filter(|node| node.state() != NodeState::Removed) {
-                node.stop();
-                self.present = Some((node.clone(), node.starts(), world.now_us()));
+            let next = self.remaining_nodes.remove(0);
+            if let Some(node) = world.claim_node(next).filter(|node| node.state() != NodeState::Removed) {
+                node.request_shutdown();
+                self.current_restart = Some((node.clone(), node.start_count(), world.now_us()));
             }
-            return Ok(Progress::GoesOn);
+            return Ok(FaultProgress::Active);
         };
-        let late = world.now_us() > since_us + RESTART_US_MAX;
-        if node.starts() == start && (node.life() != Life::Running || late) {
-            world.start(&node);
-            self.restarted += 1;
+        let has_timed_out = world.now_us() > since_us + RESTART_TIMEOUT_US;
+        if node.start_count() == start_count
+            && (node.process_state() != ProcessState::Running || has_timed_out)
+        {
+            world.start_node(&node);
+            self.restarted_count += 1;
         }
-        let back = node.starts() > start && node.state() == NodeState::Up;
-        if back || late {
-            world.claimed.remove(&node.id);
+        let is_ready_again = node.start_count() > start_count && node.state() == NodeState::Up;
+        if is_ready_again || has_timed_out {
+            world.claimed_nodes.remove(&node.id);
         } else {
-            self.present = Some((node, start, since_us));
+            self.current_restart = Some((node, start_count, since_us));
         }
-        Ok(Progress::GoesOn)
+        Ok(FaultProgress::Active)
     }
 }

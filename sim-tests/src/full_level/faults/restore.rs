@@ -1,30 +1,34 @@
 //! A fault that makes a region's operator create a backup, and restore it when the fault ends.
 
-use super::super::board::Backup;
+use super::super::blackboard::BackupStep;
 use super::super::world::World;
-use super::acting::{Acting, Begun, Progress};
+use super::active_fault::{ActiveFault, FaultProgress, MaybeActiveFault};
 use crate::run::RunError;
 
-pub(super) fn begin(world: &World, region: usize) -> Begun {
-    let is_idle = matches!(*world.board.backup.borrow(), Backup::Done { .. });
+pub(super) fn inject(world: &World, region: usize) -> MaybeActiveFault {
+    let is_idle = matches!(*world.blackboard.backup_step.borrow(), BackupStep::Idle { .. });
     is_idle.then(|| {
-        world.board.backup.send_replace(Backup::Make { region });
-        Box::new(Restoring) as Box<dyn Acting>
+        world.blackboard.backup_step.send_replace(BackupStep::Create { region });
+        Box::new(RestoreFault) as Box<dyn ActiveFault>
     })
 }
 
-struct Restoring;
+struct RestoreFault;
 
-impl Acting for Restoring {
-    fn is_felt(&self, world: &World) -> bool {
-        matches!(*world.board.backup.borrow(), Backup::Done { records } if records > 0)
+impl ActiveFault for RestoreFault {
+    fn has_had_effect(&self, world: &World) -> bool {
+        matches!(*world.blackboard.backup_step.borrow(), BackupStep::Idle { records } if records > 0)
     }
 
-    fn go_on(&mut self, world: &mut World, ending: bool) -> Result<Progress, RunError> {
-        let stage = *world.board.backup.borrow();
-        if ending && let Backup::Make { region } = stage {
-            world.board.backup.send_replace(Backup::Restore { region });
+    fn tick(&mut self, world: &mut World, ending: bool) -> Result<FaultProgress, RunError> {
+        let step = *world.blackboard.backup_step.borrow();
+        if ending && let BackupStep::Create { region } = step {
+            world.blackboard.backup_step.send_replace(BackupStep::Restore { region });
         }
-        Ok(if matches!(stage, Backup::Done { .. }) { Progress::Over } else { Progress::GoesOn })
+        Ok(if matches!(step, BackupStep::Idle { .. }) {
+            FaultProgress::Finished
+        } else {
+            FaultProgress::Active
+        })
     }
 }

@@ -7,24 +7,24 @@ mod versions;
 use std::collections::BTreeMap;
 use std::fmt;
 
-pub(crate) use self::effects::Seen;
-pub(crate) use self::health::Health;
+pub(crate) use self::effects::ObservedValue;
+pub(crate) use self::health::ClusterHealth;
 pub(crate) use self::versions::KeyHistory;
 use super::Oracle;
 use crate::plan::NodeId;
 use crate::plan::redis::{Command, Key};
-use crate::record::{Happening, Phase, RedisCounts, RedisReply, RedisRequest};
+use crate::record::{Phase, RedisCounts, RedisReply, RedisRequest, RunEvent};
 
 /// A point in time during a run. Many events share the same tick, so `sequence` determines their order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Moment {
-    order: u64,
-    pub(crate) us: u64,
+    sequence: u64,
+    pub(crate) at_us: u64,
 }
 
 /// The end time of a request that failed or got no reply. Such a request may take effect at any later time.
 // Half of the range leaves room to add durations without overflow.
-const NEVER: Moment = Moment { order: u64::MAX, us: u64::MAX / 2 };
+const NEVER: Moment = Moment { sequence: u64::MAX, at_us: u64::MAX / 2 };
 
 /// A Redis request together with its timing and reply.
 #[derive(Clone, Debug)]
@@ -51,7 +51,7 @@ impl Operation {
 
     /// Returns whether the command may delete the key, which starts a new generation.
     pub(crate) fn is_delete(&self) -> bool {
-        matches!(self.request.command, Command::Delete | Command::Take | Command::Release(_))
+        matches!(self.request.command, Command::Delete | Command::GetDel | Command::ReleaseLock(_))
     }
 
     /// Returns whether this operation is known to have taken effect before `later`, an operation on the same
@@ -67,7 +67,7 @@ impl Operation {
 impl fmt::Display for Operation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let RedisRequest { id, node, command, .. } = self.request;
-        let start_s = self.start.us as f64 / 1e6;
+        let start_s = self.start.at_us as f64 / 1e6;
         let end_s = self.returned_us as f64 / 1e6;
         write!(
             f,
@@ -79,45 +79,45 @@ impl fmt::Display for Operation {
 
 /// The Redis requests, faults and node state changes of a run, which the Redis invariants check.
 #[derive(Default)]
-pub(crate) struct History {
+pub(crate) struct RedisHistory {
     operations: BTreeMap<usize, Operation>,
     /// The fault, node state and disk loss events, each with its time in microseconds.
-    events: Vec<(u64, Happening)>,
+    events: Vec<(u64, RunEvent)>,
     /// The time at which each node first reported that no rebalancing was in progress, after the chaos phase
     /// started.
-    settled_us: BTreeMap<NodeId, u64>,
-    order: u64,
-    has_started: bool,
-    is_final: bool,
+    layout_ready_us: BTreeMap<NodeId, u64>,
+    event_sequence: u64,
+    has_chaos_started: bool,
+    is_comparison_phase: bool,
 }
 
-impl History {
-    pub(super) fn learn(&mut self, at_us: u64, happening: &Happening) {
-        self.order += 1;
-        let now = Moment { order: self.order, us: at_us };
-        match happening {
-            Happening::Phase(phase) => {
-                self.has_started |= *phase == Phase::Chaos;
-                self.is_final = *phase == Phase::Comparison;
+impl RedisHistory {
+    pub(super) fn record_event(&mut self, at_us: u64, event: &RunEvent) {
+        self.event_sequence += 1;
+        let now = Moment { sequence: self.event_sequence, at_us };
+        match event {
+            RunEvent::PhaseStarted(phase) => {
+                self.has_chaos_started |= *phase == Phase::Chaos;
+                self.is_comparison_phase = *phase == Phase::Comparison;
             }
-            Happening::Sampled { node, sample } => {
-                let settled_us = self.settled_us.entry(*node).or_insert(NEVER.us);
-                if self.has_started && !sample.is_rebalancing {
-                    *settled_us = at_us.min(*settled_us);
+            RunEvent::NodeSampled { node, sample } => {
+                let layout_ready_us = self.layout_ready_us.entry(*node).or_insert(NEVER.at_us);
+                if self.has_chaos_started && !sample.is_rebalancing {
+                    *layout_ready_us = at_us.min(*layout_ready_us);
                 }
             }
-            Happening::RedisSent(request) => {
+            RunEvent::RedisRequestSent(request) => {
                 let operation = Operation {
                     request: *request,
                     start: now,
                     end: NEVER,
                     returned_us: at_us,
                     reply: RedisReply::Failed("the run ended".to_owned()),
-                    is_final: self.is_final,
+                    is_final: self.is_comparison_phase,
                 };
                 self.operations.insert(request.id, operation);
             }
-            Happening::RedisAnswered { id, reply } => {
+            RunEvent::RedisRequestCompleted { id, reply } => {
                 let Some(operation) = self.operations.get_mut(id) else { return };
                 operation.reply = reply.clone();
                 operation.returned_us = at_us;
@@ -125,10 +125,10 @@ impl History {
                     operation.end = now;
                 }
             }
-            Happening::Node { .. }
-            | Happening::DiskLost { .. }
-            | Happening::FaultBegan { .. }
-            | Happening::FaultEnded { .. } => self.events.push((at_us, happening.clone())),
+            RunEvent::NodeStateChanged { .. }
+            | RunEvent::DiskDataLost { .. }
+            | RunEvent::FaultStarted { .. }
+            | RunEvent::FaultEnded { .. } => self.events.push((at_us, event.clone())),
             _ => {}
         }
     }
@@ -143,7 +143,7 @@ impl Oracle {
         if self.redis.operations.is_empty() {
             return Ok(());
         }
-        let health = Health::new(&self.plan, &self.redis);
+        let health = ClusterHealth::new(&self.plan, &self.redis);
         let mut by_key: BTreeMap<Key, Vec<&Operation>> = BTreeMap::new();
         for operation in self.redis.operations.values() {
             by_key.entry(operation.request.key).or_default().push(operation);
@@ -160,16 +160,16 @@ impl Oracle {
         if self.redis.operations.is_empty() {
             return counts;
         }
-        let health = Health::new(&self.plan, &self.redis);
+        let health = ClusterHealth::new(&self.plan, &self.redis);
         for operation in self.redis.operations.values().filter(|operation| !operation.is_final) {
             if !operation.is_acknowledged() {
                 counts.unknown += 1;
                 continue;
             }
             counts.acknowledged += 1;
-            counts.strict += u64::from(health.is_one_server(operation, operation));
+            counts.non_exempt += u64::from(health.acts_as_single_server(operation, operation));
             if !operation.is_read() {
-                counts.acknowledged_under.extend(health.faults_throughout(operation));
+                counts.faults_during_writes.extend(health.faults_throughout(operation));
             }
         }
         counts

@@ -4,30 +4,30 @@
 //! Replies are checked against writes and not against each other, because an unacknowledged write may be
 //! visible on one node before another.
 
-use super::effects::{self, Seen, Value};
-use super::{Health, Operation};
-use crate::oracle::{Custody, Oracle};
-use crate::plan::redis::{Command, Family, Key};
+use super::effects::{self, ObservedValue, SlotValue};
+use super::{ClusterHealth, Operation};
+use crate::oracle::{Oracle, Persistence};
+use crate::plan::redis::{Command, Key, KeyKind};
 use crate::record::RedisReply;
 
 /// How long a node may keep processing a pipeline after its client has stopped waiting.
 const REQUEST_US_MAX: u64 = 30_000_000;
 
 /// An operation's write to one slot.
-struct Write<'a> {
+struct SlotWrite<'a> {
     operation: &'a Operation,
     slot: u8,
-    value: Value,
+    value: SlotValue,
     /// Whether the write certainly took effect: it was acknowledged, was not a no-op, and no logout rule may
     /// have discarded it.
     is_certain: bool,
 }
 
 /// The information that one operation's reply reveals about one slot.
-pub(crate) struct Observation<'a> {
+pub(crate) struct SlotObservation<'a> {
     pub(crate) operation: &'a Operation,
     pub(crate) slot: u8,
-    pub(crate) seen: Seen,
+    pub(crate) observed: ObservedValue,
 }
 
 /// All operations on one key, with the writes and observations derived from them.
@@ -35,11 +35,11 @@ pub(crate) struct KeyHistory<'a> {
     pub(crate) key: Key,
     /// The operations on the key, in the order in which they were sent.
     pub(crate) operations: Vec<&'a Operation>,
-    pub(crate) observations: Vec<Observation<'a>>,
+    pub(crate) observations: Vec<SlotObservation<'a>>,
     /// Operations with a reply that Redis never gives to their command.
     pub(crate) malformed: Vec<&'a Operation>,
-    pub(crate) health: &'a Health,
-    writes: Vec<Write<'a>>,
+    pub(crate) health: &'a ClusterHealth,
+    writes: Vec<SlotWrite<'a>>,
     oracle: &'a Oracle,
 }
 
@@ -48,7 +48,7 @@ impl<'a> KeyHistory<'a> {
         key: Key,
         operations: Vec<&'a Operation>,
         oracle: &'a Oracle,
-        health: &'a Health,
+        health: &'a ClusterHealth,
     ) -> Self {
         let mut history = Self {
             key,
@@ -61,20 +61,20 @@ impl<'a> KeyHistory<'a> {
         };
         for operation in history.operations.clone() {
             // `SADD` of a member that is present need not write anything.
-            let is_noop = key.family == Family::Set && operation.reply == RedisReply::Integer(0);
+            let is_noop = key.kind == KeyKind::Set && operation.reply == RedisReply::Integer(0);
             let is_certain = operation.is_acknowledged() && !is_noop && !history.may_be_discarded(operation);
-            for (slot, value) in effects::written(operation) {
-                history.writes.push(Write { operation, slot, value, is_certain });
+            for (slot, value) in effects::written_slots(operation) {
+                history.writes.push(SlotWrite { operation, slot, value, is_certain });
             }
             if operation.is_acknowledged() {
-                let Some(seen) = effects::seen(operation, &history.operations) else {
+                let Some(observed) = effects::observed_slots(operation, &history.operations) else {
                     history.malformed.push(operation);
                     continue;
                 };
-                history.observations.extend(seen.into_iter().map(|(slot, seen)| Observation {
+                history.observations.extend(observed.into_iter().map(|(slot, observed)| SlotObservation {
                     operation,
                     slot,
-                    seen,
+                    observed,
                 }));
             }
         }
@@ -90,7 +90,7 @@ impl<'a> KeyHistory<'a> {
     }
 
     /// Returns the connection's previous operation on this key, if that operation was a read.
-    pub(crate) fn read_before(&self, operation: &Operation) -> Option<&'a Operation> {
+    pub(crate) fn preceding_read(&self, operation: &Operation) -> Option<&'a Operation> {
         self.earlier_on_connection(operation).last().filter(|previous| previous.is_read())
     }
 
@@ -98,7 +98,7 @@ impl<'a> KeyHistory<'a> {
     /// initial absence.
     ///
     /// An empty result means that the observation violates the guarantees.
-    pub(crate) fn sources(&self, observation: &Observation<'_>) -> Vec<Option<&'a Operation>> {
+    pub(crate) fn possible_sources(&self, observation: &SlotObservation<'_>) -> Vec<Option<&'a Operation>> {
         let reader = observation.operation;
         let writes = || {
             self.writes.iter().filter(|write| {
@@ -107,18 +107,19 @@ impl<'a> KeyHistory<'a> {
                     && !reader.precedes(write.operation)
             })
         };
-        let visible: Vec<_> =
-            writes().filter(|write| write.is_certain && self.reaches(write.operation, reader)).collect();
+        let visible: Vec<_> = writes()
+            .filter(|write| write.is_certain && self.must_be_visible(write.operation, reader))
+            .collect();
         let mut sources = Vec::new();
         // The key's initial absence explains the reply only if the reader is not required to see any write.
-        if visible.is_empty() && observation.seen.matches(None) {
+        if visible.is_empty() && observation.observed.matches(None) {
             sources.push(None);
         }
         for write in writes() {
-            let (may_be_live, may_have_expired) = self.lifetime(write.operation, reader);
-            let matches = may_be_live && observation.seen.matches(write.value)
-                || may_have_expired && observation.seen.matches(None);
-            if matches && !visible.iter().any(|newer| self.replaces(newer, write, reader)) {
+            let (may_be_live, may_have_expired) = self.possible_ttl_states(write.operation, reader);
+            let matches = may_be_live && observation.observed.matches(write.value)
+                || may_have_expired && observation.observed.matches(None);
+            if matches && !visible.iter().any(|newer| self.supersedes(newer, write, reader)) {
                 sources.push(Some(write.operation));
             }
         }
@@ -127,28 +128,31 @@ impl<'a> KeyHistory<'a> {
 
     /// Returns whether an operation certainly overwrote a slot.
     pub(crate) fn overwrites(&self, operation: &Operation, slot: u8) -> bool {
-        let is_its = |write: &Write<'_>| write.operation.request.id == operation.request.id;
-        self.writes.iter().any(|write| is_its(write) && write.slot == slot && write.is_certain)
+        let is_from_operation = |write: &SlotWrite<'_>| write.operation.request.id == operation.request.id;
+        self.writes.iter().any(|write| is_from_operation(write) && write.slot == slot && write.is_certain)
     }
 
     /// Returns whether a write must be visible to the node that served `reader`.
-    pub(crate) fn reaches(&self, write: &Operation, reader: &Operation) -> bool {
+    pub(crate) fn must_be_visible(&self, write: &Operation, reader: &Operation) -> bool {
         write.precedes(reader)
-            && (self.health.is_one_server(write, reader) || reader.is_final && self.is_durable(write, reader))
+            && (self.health.acts_as_single_server(write, reader)
+                || reader.is_final && self.is_durable(write, reader))
     }
 
     /// Returns whether the final reads ran, and neither expiry nor a timed-out write can have changed the key
     /// during them.
-    pub(crate) fn is_settled(&self) -> bool {
+    pub(crate) fn is_stable_during_final_reads(&self) -> bool {
         let Some(first) = self.operations.iter().find(|operation| operation.is_final) else { return false };
         let may_still_run = |write: &Operation| {
-            !write.is_read() && !write.is_acknowledged() && first.start.us < write.start.us + REQUEST_US_MAX
+            !write.is_read()
+                && !write.is_acknowledged()
+                && first.start.at_us < write.start.at_us + REQUEST_US_MAX
         };
         !self.operations.iter().any(|operation| operation.has_ttl() || may_still_run(operation))
     }
 
     /// Returns the maximum difference between two healthy clocks, plus a margin for the simulation tick.
-    pub(crate) fn skew_us(&self) -> u64 {
+    pub(crate) fn clock_skew_us_max(&self) -> u64 {
         self.oracle.plan().shape.clock_offset_ms_max * 1_000 + 20_000
     }
 
@@ -157,17 +161,24 @@ impl<'a> KeyHistory<'a> {
     fn is_durable(&self, write: &Operation, reader: &Operation) -> bool {
         let region = write.request.region;
         let nodes = self.oracle.nodes();
-        let keeps = |node| nodes.keeps(node, Custody::Logged, (write.start.us, write.end.us), reader.end.us);
+        let retains = |node| {
+            nodes.retains_write(
+                node,
+                Persistence::Logged,
+                (write.start.at_us, write.end.at_us),
+                reader.end.at_us,
+            )
+        };
         // A region without a ready replica forwards the write to another region.
-        let is_local = self.health.is_one_server(write, write);
+        let is_local = self.health.acts_as_single_server(write, write);
         let mut holders =
             (0..self.oracle.plan().shape.regions.len()).filter(|other| *other == region || !is_local);
-        self.health.is_one_server_during(region, write.start.us, reader.end.us)
-            || holders.all(|holder| nodes.of_region(holder).all(keeps))
+        self.health.acts_as_single_server_during(region, write.start.at_us, reader.end.at_us)
+            || holders.all(|holder| nodes.nodes_in_region(holder).all(retains))
     }
 
     /// Returns whether `newer` has certainly replaced `older` from the point of view of `reader`.
-    fn replaces(&self, newer: &Write<'_>, older: &Write<'_>, reader: &Operation) -> bool {
+    fn supersedes(&self, newer: &SlotWrite<'_>, older: &SlotWrite<'_>, reader: &Operation) -> bool {
         if !older.operation.precedes(newer.operation) {
             return false;
         }
@@ -175,29 +186,29 @@ impl<'a> KeyHistory<'a> {
         // or loses to a concurrent value, so timestamps decide only if the key has no removal or TTL.
         let wins_by_timestamp = || {
             reader.is_final
-                && older.operation.end.us + self.skew_us() < newer.operation.start.us
+                && older.operation.end.at_us + self.clock_skew_us_max() < newer.operation.start.at_us
                 && self.writes.iter().all(|write| write.value.is_some() && ttl_us(write.operation).is_none())
-                && self.health.are_clocks_sound(0, newer.operation.end.us)
+                && self.health.were_clocks_healthy(0, newer.operation.end.at_us)
         };
-        self.health.is_one_server(older.operation, newer.operation) || wins_by_timestamp()
+        self.health.acts_as_single_server(older.operation, newer.operation) || wins_by_timestamp()
     }
 
     /// Returns whether `reader` may find a write's value live, and whether it may find the value expired.
-    fn lifetime(&self, write: &Operation, reader: &Operation) -> (bool, bool) {
+    fn possible_ttl_states(&self, write: &Operation, reader: &Operation) -> (bool, bool) {
         let Some(ttl_us) = ttl_us(write) else { return (true, false) };
-        if !self.health.are_clocks_sound(write.start.us, reader.end.us) {
+        if !self.health.were_clocks_healthy(write.start.at_us, reader.end.at_us) {
             return (true, true);
         }
-        let may_be_live = reader.start.us <= write.end.us + ttl_us + self.skew_us();
-        (may_be_live, write.start.us + ttl_us <= reader.end.us + self.skew_us())
+        let may_be_live = reader.start.at_us <= write.end.at_us + ttl_us + self.clock_skew_us_max();
+        (may_be_live, write.start.at_us + ttl_us <= reader.end.at_us + self.clock_skew_us_max())
     }
 
     /// Returns whether the key's logout rule may have discarded a write as stale.
     fn may_be_discarded(&self, write: &Operation) -> bool {
         let may_follow_delete = !write.is_delete() && self.deletes().any(|delete| !write.precedes(delete));
-        match self.key.family {
-            Family::ExpressSession => may_follow_delete,
-            Family::PhpSession => {
+        match self.key.kind {
+            KeyKind::ExpressSession => may_follow_delete,
+            KeyKind::PhpSession => {
                 let last_read = self.earlier_on_connection(write).filter(|earlier| earlier.is_read()).last();
                 may_follow_delete && last_read.is_some_and(|read| read.reply != RedisReply::Nil)
             }

@@ -1,13 +1,13 @@
 //! The faults that a plan can inject.
 
-mod expressible;
-mod particulars;
+mod parameters;
+mod support;
 mod table;
 
 use serde::{Deserialize, Serialize};
 
-pub use expressible::{INEXPRESSIBLE, expressible, is_expressible};
-pub(crate) use particulars::Particulars;
+pub(crate) use parameters::FaultParameterSource;
+pub use support::{UNSUPPORTED_AT_FULL_LEVEL, is_fault_supported, supported_fault_classes};
 pub use table::{Fault, FaultClass};
 
 use super::NodeId;
@@ -15,7 +15,7 @@ use super::NodeId;
 /// Determines what happens to messages that are sent across a network partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Cut {
+pub enum PartitionMode {
     /// Messages are dropped, and connections break once the loss is detected.
     Drop,
     /// Messages are queued, and delivered when the partition heals.

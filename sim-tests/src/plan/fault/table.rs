@@ -4,7 +4,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Cut, Particulars};
+use super::{FaultParameterSource, PartitionMode};
 use crate::plan::NodeId;
 
 /// Generates [`Fault`] and [`FaultClass`] from the table below.
@@ -65,7 +65,7 @@ macro_rules! faults {
             }
 
             /// Builds a fault of the given class, and takes its parameters from the given source.
-            pub(crate) fn of_class<P: Particulars>(class: FaultClass, given: &mut P) -> Result<Self, P::Error> {
+            pub(crate) fn of_class<P: FaultParameterSource>(class: FaultClass, given: &mut P) -> Result<Self, P::Error> {
                 Ok(match class {
                     $(FaultClass::$class => {
                         $( $( let $field = given.$give($($argument),*)?; )* )?
@@ -83,14 +83,14 @@ faults! {
         /// The index of the isolated region.
         region: u16 = region(),
         /// Whether messages across the partition are dropped or queued.
-        cut: Cut = cut(),
+        cut: PartitionMode = partition_mode(),
     };
     /// A network partition splits the nodes into two sides that cannot reach each other.
     Partition "partition" "partition" {
         /// The nodes on one side. All other nodes are on the other side.
-        left: Vec<NodeId> = side("left", None),
+        left: Vec<NodeId> = partition_side("left", None),
         /// Whether messages across the partition are dropped or queued.
-        cut: Cut = cut(),
+        cut: PartitionMode = partition_mode(),
     };
     /// Messages from one node to another are dropped, while the opposite direction still works.
     OneWay "one_way" "one-way cut" {
@@ -104,7 +104,7 @@ faults! {
         /// The bridge node, which can reach both sides.
         node: NodeId = node("node"),
         /// The nodes on one side, excluding the bridge node.
-        left: Vec<NodeId> = side("left", Some(node)),
+        left: Vec<NodeId> = partition_side("left", Some(node)),
     };
     /// Messages from one node to another are queued until the fault ends.
     Clog "clog" "clogged link" {
@@ -131,7 +131,7 @@ faults! {
     /// All links between regions have higher latency.
     Delay "delay" "delay" {
         /// The added one-way latency, in milliseconds.
-        extra_ms: u64 = slower_ms("200ms", 20..=1_000),
+        extra_ms: u64 = added_latency_ms("200ms", 20..=1_000),
     };
     /// The connections between two nodes are reset once.
     Reset "reset" "connection reset" {
@@ -210,7 +210,7 @@ faults! {
         /// The node whose disk is slow.
         node: NodeId = node("node"),
         /// The latency that is added to each disk operation, in milliseconds.
-        by_ms: u64 = slower_ms("50ms", 2..=500),
+        by_ms: u64 = added_latency_ms("50ms", 2..=500),
     };
     /// A node loses power, and one bit of a stored session record flips before the node restarts.
     BitFlip "bit_flip" "bit flip" {

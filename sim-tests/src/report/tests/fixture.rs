@@ -4,33 +4,37 @@
 use std::collections::BTreeMap;
 
 use crate::plan::{
-    Action, Consistency, Cut, Durability, Fault, Latency, Level, NodeId, Plan, PlannedFault,
-    PlannedOperation, RegionShape, SessionId, Shape, Shows, Token,
+    Action, ClusterShape, Consistency, Durability, Fault, IdChoice, LatencyRange, Level, NodeId,
+    PartitionMode, Plan, PlannedFault, PlannedOperation, RegionShape, SessionId, TokenChoice,
 };
 use crate::record::{
-    Answer, Content, Counts, Happening, IdName, LostDisk, NodeState, Outcome, Phase, Refusal, Sample, Shown,
-    Violation,
+    DiskLoss, IdVersion, NodeSample, NodeState, ObservedContent, ObservedState, Phase, Rejection,
+    RequestCounts, RequestResult, RunEvent, RunOutcome, Violation,
 };
 
-const CHAOS_MS: u64 = 2_000;
-const HEAL_MS: u64 = 32_000;
-const END_MS: u64 = 40_000;
+const CHAOS_START_MS: u64 = 2_000;
+const HEAL_START_MS: u64 = 32_000;
+const RUN_END_MS: u64 = 40_000;
 
-fn region(name: &str) -> RegionShape {
+fn three_node_region(name: &str) -> RegionShape {
     RegionShape { name: name.into(), nodes: 3 }
 }
 
-fn latency(us_min: u64) -> Latency {
-    Latency { us_min, us_max: us_min * 2 }
+fn latency_from(us_min: u64) -> LatencyRange {
+    LatencyRange { us_min, us_max: us_min * 2 }
 }
 
-fn shape() -> Shape {
-    Shape {
-        regions: vec![region("frankfurt"), region("virginia"), region("tokyo")],
+fn example_shape() -> ClusterShape {
+    ClusterShape {
+        regions: vec![
+            three_node_region("frankfurt"),
+            three_node_region("virginia"),
+            three_node_region("tokyo"),
+        ],
         replicas_per_region: 2,
         partition_count: 16,
-        lan: latency(300),
-        wan: latency(40_000),
+        lan: latency_from(300),
+        wan: latency_from(40_000),
         sessions: 8,
         clients: 6,
         idle_timeout_ms: 20_000,
@@ -45,7 +49,7 @@ fn shape() -> Shape {
         block_bytes_max: 4_096,
         cache_bytes_max: 1 << 16,
         buffer_bytes_max: 1 << 16,
-        sync_us: latency(800),
+        sync_us: latency_from(800),
         snapshot_entries: None,
         transfer_chunk_bytes_max: None,
         sessions_max: None,
@@ -54,14 +58,18 @@ fn shape() -> Shape {
     }
 }
 
-fn faults() -> Vec<PlannedFault> {
+fn example_faults() -> Vec<PlannedFault> {
     let fault = |at_ms, lasts_ms, fault| PlannedFault { at_ms, lasts_ms, fault };
     vec![
-        fault(1_500, 6_000, Fault::RegionCut { region: 2, cut: Cut::Drop }),
+        fault(1_500, 6_000, Fault::RegionCut { region: 2, cut: PartitionMode::Drop }),
         fault(3_000, 2_500, Fault::PowerLoss { node: NodeId(1), torn: true }),
         fault(5_000, 3_000, Fault::Clog { from: NodeId(0), to: NodeId(3) }),
         fault(6_000, 9_000, Fault::ClockStep { node: NodeId(4), by_ms: 21_600_000 }),
-        fault(9_500, 4_000, Fault::Partition { left: vec![NodeId(0), NodeId(3), NodeId(6)], cut: Cut::Hold }),
+        fault(
+            9_500,
+            4_000,
+            Fault::Partition { left: vec![NodeId(0), NodeId(3), NodeId(6)], cut: PartitionMode::Hold },
+        ),
         fault(12_000, 6_000, Fault::OneWay { from: NodeId(7), to: NodeId(2) }),
         fault(14_000, 3_500, Fault::Pause { node: NodeId(7) }),
         fault(16_000, 8_000, Fault::Delay { extra_ms: 250 }),
@@ -73,7 +81,7 @@ fn faults() -> Vec<PlannedFault> {
     ]
 }
 
-fn operations() -> Vec<PlannedOperation> {
+fn example_operations() -> Vec<PlannedOperation> {
     let actions = [
         Action::Create,
         Action::Set { field: 1 },
@@ -92,94 +100,105 @@ fn operations() -> Vec<PlannedOperation> {
         action: actions[(number / 4 % 8) as usize],
         consistency: levels[(number % 4) as usize],
         durability: if number.is_multiple_of(3) { Durability::Synced } else { Durability::Buffered },
-        token: if number.is_multiple_of(5) { Token::Newest } else { Token::Own },
-        shows: Shows::Newest,
+        token: if number.is_multiple_of(5) { TokenChoice::Newest } else { TokenChoice::Own },
+        shows: IdChoice::Newest,
         repeated: number.is_multiple_of(11),
         timeout_ms: 2_000,
     };
     (0..66).map(operation).collect()
 }
 
-pub(super) fn plan() -> Plan {
+pub(super) fn example_plan() -> Plan {
     Plan {
         version: 1,
         seed: 4_711,
         level: Level::Core,
         scenario: None,
-        shape: shape(),
+        shape: example_shape(),
         chaos_ms: 30_000,
         converge_ms_max: 8_000,
-        operations: operations(),
-        faults: faults(),
+        operations: example_operations(),
+        faults: example_faults(),
     }
 }
 
 /// Events with their times in microseconds. They can be added in any order, and are sorted when the outcome
 /// is built.
-struct Timeline(Vec<(u64, Happening)>);
+struct TimelineBuilder(Vec<(u64, RunEvent)>);
 
-impl Timeline {
-    fn at(&mut self, at_ms: u64, happening: Happening) {
-        self.0.push((at_ms * 1_000, happening));
+impl TimelineBuilder {
+    fn add_event(&mut self, at_ms: u64, event: RunEvent) {
+        self.0.push((at_ms * 1_000, event));
     }
 
-    fn node(&mut self, at_ms: u64, node: u16, state: NodeState) {
-        self.at(at_ms, Happening::Node { node: NodeId(node), state });
+    fn add_node_state(&mut self, at_ms: u64, node: u16, state: NodeState) {
+        self.add_event(at_ms, RunEvent::NodeStateChanged { node: NodeId(node), state });
     }
 }
 
 /// Returns the latency in milliseconds and the result for the request with the given number.
-fn answer(number: usize, node: NodeId) -> (u64, Option<Answer>) {
-    let content = Content {
+fn example_response(number: usize, node: NodeId) -> (u64, Option<RequestResult>) {
+    let content = ObservedContent {
         attributes: BTreeMap::from([("a1".into(), "v9".into())]),
         counter: 4,
-        ..Content::default()
+        ..ObservedContent::default()
     };
     match number % 13 {
-        5 => (60, Some(Answer::Refused(Refusal::Unavailable))),
-        7 => (2_000, Some(Answer::Unknown)),
-        9 => (900, Some(Answer::Partly { node })),
-        11 => (40, Some(Answer::Refused(Refusal::NotYet))),
+        5 => (60, Some(RequestResult::Rejected(Rejection::Unavailable))),
+        7 => (2_000, Some(RequestResult::Unknown)),
+        9 => (900, Some(RequestResult::PartialSuccess { node })),
+        11 => (40, Some(RequestResult::Rejected(Rejection::NotYet))),
         12 if number > 50 => (0, None),
-        4 | 10 => (45, Some(Answer::Read { node, shown: Shown::Live(content) })),
-        _ => (90, Some(Answer::Acknowledged { node })),
+        4 | 10 => (45, Some(RequestResult::Read { node, observed: ObservedState::Live(content) })),
+        _ => (90, Some(RequestResult::Acknowledged { node })),
     }
 }
 
-fn calls(timeline: &mut Timeline, plan: &Plan) {
+fn add_requests(timeline: &mut TimelineBuilder, plan: &Plan) {
     for (number, planned) in plan.operations.iter().enumerate() {
-        let at_ms = CHAOS_MS + planned.at_ms;
+        let at_ms = CHAOS_START_MS + planned.at_ms;
         let node = NodeId(planned.client % 3 * 3);
-        let (after_ms, answer) = answer(number, node);
-        timeline.at(at_ms, Happening::Invoked { operation: number, again: false, shows: IdName::First });
-        if let Some(answer) = answer {
-            timeline.at(at_ms + after_ms, Happening::Answered { operation: number, again: false, answer });
+        let (after_ms, result) = example_response(number, node);
+        timeline.add_event(
+            at_ms,
+            RunEvent::RequestSent { operation: number, is_retry: false, presented_id: IdVersion::Original },
+        );
+        if let Some(result) = result {
+            timeline.add_event(
+                at_ms + after_ms,
+                RunEvent::RequestCompleted { operation: number, is_retry: false, result },
+            );
         }
     }
     for number in 0..9 {
-        let (operation, at_ms) = (plan.operations.len() + number, 34_500 + number as u64 * 200);
-        let answer = Answer::Acknowledged { node: NodeId(number as u16) };
-        timeline.at(at_ms, Happening::Invoked { operation, again: false, shows: IdName::First });
-        timeline.at(at_ms + 80, Happening::Answered { operation, again: false, answer });
+        let operation = plan.operations.len() + number;
+        let at_ms = 34_500 + number as u64 * 200;
+        let result = RequestResult::Acknowledged { node: NodeId(number as u16) };
+        timeline.add_event(
+            at_ms,
+            RunEvent::RequestSent { operation, is_retry: false, presented_id: IdVersion::Original },
+        );
+        timeline.add_event(at_ms + 80, RunEvent::RequestCompleted { operation, is_retry: false, result });
     }
 }
 
-fn happened_to_faults(timeline: &mut Timeline, plan: &Plan) {
+fn add_fault_events(timeline: &mut TimelineBuilder, plan: &Plan) {
     for (fault, planned) in plan.faults.iter().enumerate().take(12) {
-        let (class, at_ms) = (planned.fault.class(), CHAOS_MS + planned.at_ms);
-        timeline.at(at_ms, Happening::FaultBegan { fault, class });
+        let class = planned.fault.class();
+        let at_ms = CHAOS_START_MS + planned.at_ms;
+        timeline.add_event(at_ms, RunEvent::FaultStarted { fault, class });
         if fault != 8 {
-            timeline.at(at_ms + 130, Happening::FaultObserved { fault, class });
+            timeline.add_event(at_ms + 130, RunEvent::FaultObserved { fault, class });
         }
-        timeline.at(at_ms + planned.lasts_ms, Happening::FaultEnded { fault, class });
+        timeline.add_event(at_ms + planned.lasts_ms, RunEvent::FaultEnded { fault, class });
     }
 }
 
-fn nodes(timeline: &mut Timeline) {
-    use NodeState::{Down, Paused, Refused, Unready, Up};
+fn add_node_events(timeline: &mut TimelineBuilder) {
+    use NodeState::{Down, Exited, Paused, Unready, Up};
     for node in 0..9 {
-        timeline.node(200 + u64::from(node) * 90, node, Unready);
-        timeline.node(1_200 + u64::from(node) * 60, node, Up);
+        timeline.add_node_state(200 + u64::from(node) * 90, node, Unready);
+        timeline.add_node_state(1_200 + u64::from(node) * 60, node, Up);
     }
     let changes = [
         (5_000, 1, Down),
@@ -190,95 +209,105 @@ fn nodes(timeline: &mut Timeline) {
         (16_000, 7, Paused),
         (19_500, 7, Up),
         (21_000, 5, Down),
-        (25_000, 5, Refused),
+        (25_000, 5, Exited),
         (23_050, 9, Unready),
         (24_100, 9, Up),
         (29_000, 2, NodeState::Removed),
     ];
     for (at_ms, node, state) in changes {
-        timeline.node(at_ms, node, state);
+        timeline.add_node_state(at_ms, node, state);
     }
-    timeline.at(5_000, Happening::DiskLost { node: NodeId(1), lost: LostDisk::Unsynced });
-    timeline.at(21_000, Happening::DiskLost { node: NodeId(5), lost: LostDisk::All });
+    timeline.add_event(5_000, RunEvent::DiskDataLost { node: NodeId(1), loss: DiskLoss::Unsynced });
+    timeline.add_event(21_000, RunEvent::DiskDataLost { node: NodeId(5), loss: DiskLoss::All });
     for number in 0..5 {
-        timeline.at(26_200 + number * 10, Happening::PoisonRefused { node: NodeId(8) });
+        timeline.add_event(26_200 + number * 10, RunEvent::PoisonRejected { node: NodeId(8) });
     }
 }
 
-fn samples(timeline: &mut Timeline, partitions: u16) {
-    for at_ms in (1_000..END_MS).step_by(250) {
+fn add_samples(timeline: &mut TimelineBuilder, partitions: u16) {
+    for at_ms in (1_000..RUN_END_MS).step_by(250) {
         for node in 0..9_u16 {
             let digest = |partition: u16| {
                 let region = u128::from(node / 3);
-                let cut = (3_500..10_500 + u64::from(partition) * 120).contains(&at_ms) && region == 2;
-                let parted = (11_500..16_500).contains(&at_ms) && partition.is_multiple_of(3);
-                let late = at_ms > 21_000
+                let is_isolated =
+                    (3_500..10_500 + u64::from(partition) * 120).contains(&at_ms) && region == 2;
+                let is_partitioned = (11_500..16_500).contains(&at_ms) && partition.is_multiple_of(3);
+                let is_lagging = at_ms > 21_000
                     && at_ms < 33_500 + u64::from(partition) * 90
                     && node == 7
                     && partition % 2 == 1;
-                let own = if parted { u128::from(node % 3) } else { 0 };
-                u128::from(partition) + 100 * u128::from(cut) + 1_000 * own + 5_000 * u128::from(late)
+                let node_variant = if is_partitioned { u128::from(node % 3) } else { 0 };
+                u128::from(partition)
+                    + 100 * u128::from(is_isolated)
+                    + 1_000 * node_variant
+                    + 5_000 * u128::from(is_lagging)
             };
             let clock_offset_ms = match node {
                 4 if (8_000..17_000).contains(&at_ms) => 21_600_000,
                 5 => 200 + i64::try_from(at_ms).unwrap() / 300,
                 _ => 0,
             };
-            let sample = Sample {
+            let sample = NodeSample {
                 digests: (0..partitions).map(|partition| (partition, digest(partition))).collect(),
                 clock_offset_ms,
-                ..Sample::default()
+                ..NodeSample::default()
             };
-            timeline.at(at_ms, Happening::Sampled { node: NodeId(node), sample });
-            let shown = Shown::Revoked;
-            timeline.at(
+            timeline.add_event(at_ms, RunEvent::NodeSampled { node: NodeId(node), sample });
+            let observed = ObservedState::Revoked;
+            timeline.add_event(
                 at_ms,
-                Happening::Probed { node: NodeId(node), session: SessionId(3), shown, state_hash: 7 },
+                RunEvent::SessionProbed {
+                    node: NodeId(node),
+                    session: SessionId(3),
+                    observed,
+                    state_hash: 7,
+                },
             );
         }
     }
 }
 
-fn outcome(mut timeline: Timeline) -> Outcome {
+fn build_outcome(mut timeline: TimelineBuilder) -> RunOutcome {
     timeline.0.sort_by_key(|(at_us, _)| *at_us);
-    Outcome {
+    RunOutcome {
         violation: None,
-        is_held_back: false,
+        has_deferred_writes: false,
         trace_hash: 0x0123_4567_89ab_cdef_0011_2233_4455_6677,
-        happenings: timeline.0.len() as u64,
-        simulated_us: END_MS * 1_000,
-        counts: Counts { succeeded: 57, refused: 9, unknown: 5 },
+        event_count: timeline.0.len() as u64,
+        simulated_us: RUN_END_MS * 1_000,
+        counts: RequestCounts { succeeded: 57, rejected: 9, unknown: 5 },
         redis: Default::default(),
-        faults_begun: faults().len() as u64,
-        faults: faults().iter().map(|planned| (planned.fault.class(), true)).collect(),
+        faults_started: example_faults().len() as u64,
+        faults: example_faults().iter().map(|planned| (planned.fault.class(), true)).collect(),
         timeline: timeline.0,
     }
 }
 
-fn phases(timeline: &mut Timeline) {
+fn add_phases(timeline: &mut TimelineBuilder) {
     let phases = [
-        (CHAOS_MS, Phase::Chaos),
-        (HEAL_MS, Phase::Heal),
+        (CHAOS_START_MS, Phase::Chaos),
+        (HEAL_START_MS, Phase::Heal),
         (34_300, Phase::Liveness),
         (36_600, Phase::Comparison),
     ];
     for (at_ms, phase) in phases {
-        timeline.at(at_ms, Happening::Phase(phase));
+        timeline.add_event(at_ms, RunEvent::PhaseStarted(phase));
     }
 }
 
-pub(super) fn held() -> Outcome {
-    let (plan, mut timeline) = (plan(), Timeline(Vec::new()));
-    phases(&mut timeline);
-    nodes(&mut timeline);
-    happened_to_faults(&mut timeline, &plan);
-    calls(&mut timeline, &plan);
-    samples(&mut timeline, 16);
-    outcome(timeline)
+pub(super) fn passing_outcome() -> RunOutcome {
+    let plan = example_plan();
+    let mut timeline = TimelineBuilder(Vec::new());
+    add_phases(&mut timeline);
+    add_node_events(&mut timeline);
+    add_fault_events(&mut timeline, &plan);
+    add_requests(&mut timeline, &plan);
+    add_samples(&mut timeline, 16);
+    build_outcome(timeline)
 }
 
-pub(super) fn broken() -> Outcome {
-    let mut outcome = held();
+pub(super) fn failing_outcome() -> RunOutcome {
+    let mut outcome = passing_outcome();
     let at_us = 31_250_000;
     outcome.timeline.retain(|(other_us, _)| *other_us <= at_us);
     outcome.simulated_us = at_us;
@@ -289,27 +318,33 @@ pub(super) fn broken() -> Outcome {
 }
 
 /// Returns a run with 30,000 requests, in which the nodes change state constantly.
-pub(super) fn huge() -> (Plan, Outcome) {
-    let (mut plan, mut timeline) = (plan(), Timeline(Vec::new()));
+pub(super) fn huge_run() -> (Plan, RunOutcome) {
+    let mut plan = example_plan();
+    let mut timeline = TimelineBuilder(Vec::new());
     plan.shape.partition_count = 64;
-    plan.operations = (0..30_000).map(|number| operations()[number % 66]).collect();
+    plan.operations = (0..30_000).map(|number| example_operations()[number % 66]).collect();
     for number in 0..30_000_usize {
-        let at_ms = CHAOS_MS + number as u64;
-        let answer = answer(number, NodeId(3)).1.unwrap_or(Answer::Unknown);
-        timeline.at(at_ms, Happening::Invoked { operation: number, again: false, shows: IdName::First });
-        timeline.at(at_ms + 5, Happening::Answered { operation: number, again: false, answer });
+        let at_ms = CHAOS_START_MS + number as u64;
+        let result = example_response(number, NodeId(3)).1.unwrap_or(RequestResult::Unknown);
+        timeline.add_event(
+            at_ms,
+            RunEvent::RequestSent { operation: number, is_retry: false, presented_id: IdVersion::Original },
+        );
+        timeline
+            .add_event(at_ms + 5, RunEvent::RequestCompleted { operation: number, is_retry: false, result });
         let state = if number % 2 == 0 { NodeState::Up } else { NodeState::Unready };
-        timeline.node(at_ms, (number / 2 % 9) as u16, state);
-        timeline.at(at_ms, Happening::PoisonRefused { node: NodeId((number % 9) as u16) });
+        timeline.add_node_state(at_ms, (number / 2 % 9) as u16, state);
+        timeline.add_event(at_ms, RunEvent::PoisonRejected { node: NodeId((number % 9) as u16) });
         if number % 10 == 0 {
             let digest =
                 |partition: u16| u128::from(partition * 7 + (number / 10 % 4) as u16 * (partition % 5));
             let digests = (0..64).map(|partition| (partition, digest(partition))).collect();
-            let sample = Sample { digests, ..Sample::default() };
-            timeline.at(at_ms, Happening::Sampled { node: NodeId((number / 10 % 9) as u16), sample });
+            let sample = NodeSample { digests, ..NodeSample::default() };
+            timeline
+                .add_event(at_ms, RunEvent::NodeSampled { node: NodeId((number / 10 % 9) as u16), sample });
         }
     }
-    phases(&mut timeline);
-    happened_to_faults(&mut timeline, &plan);
-    (plan, outcome(timeline))
+    add_phases(&mut timeline);
+    add_fault_events(&mut timeline, &plan);
+    (plan, build_outcome(timeline))
 }

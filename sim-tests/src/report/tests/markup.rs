@@ -2,43 +2,44 @@
 
 use std::collections::BTreeSet;
 
-const RAW: [&str; 2] = ["style", "script"];
+const RAW_TEXT_ELEMENTS: [&str; 2] = ["style", "script"];
 
 /// Checks that a page is well-formed XML, except for the contents of its `style` and `script` elements.
-pub(super) fn check(page: &str) -> Result<(), String> {
+pub(super) fn check_well_formed(page: &str) -> Result<(), String> {
     let mut rest = page.strip_prefix("<!DOCTYPE html>\n").ok_or("no doctype")?;
-    let (mut open, mut ids): (Vec<&str>, BTreeSet<&str>) = (Vec::new(), BTreeSet::new());
+    let mut open_tags: Vec<&str> = Vec::new();
+    let mut ids: BTreeSet<&str> = BTreeSet::new();
     while let Some(start) = rest.find('<') {
-        text(&rest[..start])?;
+        check_text_is_escaped(&rest[..start])?;
         let end = start + rest[start..].find('>').ok_or("a tag without an end")?;
         let tag = &rest[start + 1..end];
         rest = &rest[end + 1..];
         if let Some(name) = tag.strip_prefix('/') {
-            if open.pop() != Some(name) {
+            if open_tags.pop() != Some(name) {
                 return Err(format!("</{name}> closes nothing"));
             }
             continue;
         }
         let name = tag.split([' ', '\n', '/']).next().unwrap_or_default();
-        attributes(tag[name.len()..].trim_end_matches('/'), &mut ids)
-            .map_err(|why| format!("<{tag}>: {why}"))?;
+        check_attributes(tag[name.len()..].trim_end_matches('/'), &mut ids)
+            .map_err(|reason| format!("<{tag}>: {reason}"))?;
         if !tag.ends_with('/') {
-            open.push(name);
+            open_tags.push(name);
         }
-        if RAW.contains(&name) {
+        if RAW_TEXT_ELEMENTS.contains(&name) {
             rest = &rest[rest.find(&format!("</{name}>")).ok_or("style or script without an end")?..];
         }
     }
-    text(rest)?;
-    if open.is_empty() { Ok(()) } else { Err(format!("never closed: {open:?}")) }
+    check_text_is_escaped(rest)?;
+    if open_tags.is_empty() { Ok(()) } else { Err(format!("never closed: {open_tags:?}")) }
 }
 
-fn attributes<'a>(mut rest: &'a str, ids: &mut BTreeSet<&'a str>) -> Result<(), String> {
+fn check_attributes<'a>(mut rest: &'a str, ids: &mut BTreeSet<&'a str>) -> Result<(), String> {
     let mut names = BTreeSet::new();
     while !rest.trim().is_empty() {
         let (name, after) = rest.split_once("=\"").ok_or("an attribute without a value")?;
         let (value, after) = after.split_once('"').ok_or("a value without an end")?;
-        text(value)?;
+        check_text_is_escaped(value)?;
         let name = name.trim();
         if !names.insert(name) {
             return Err(format!("{name} twice"));
@@ -51,7 +52,7 @@ fn attributes<'a>(mut rest: &'a str, ids: &mut BTreeSet<&'a str>) -> Result<(), 
     Ok(())
 }
 
-fn text(text: &str) -> Result<(), String> {
+fn check_text_is_escaped(text: &str) -> Result<(), String> {
     if text.contains(['<', '>']) {
         return Err(format!("bare markup in {text:?}"));
     }
@@ -64,11 +65,11 @@ fn text(text: &str) -> Result<(), String> {
 }
 
 #[test]
-fn the_check_can_fail() {
+fn rejects_malformed_markup() {
     let page = |body: &str| format!("<!DOCTYPE html>\n<html>{body}</html>\n");
-    assert_eq!(check(&page("<p a=\"1\">x &amp; y<br/></p>")), Ok(()));
+    assert_eq!(check_well_formed(&page("<p a=\"1\">x &amp; y<br/></p>")), Ok(()));
     for bad in ["<p>", "</p>", "<p a>x</p>", "<p a=\"1>x</p>", "a & b", "a > b", "<i id=\"1\"/><b id=\"1\"/>"]
     {
-        assert!(check(&page(bad)).is_err(), "{bad}");
+        assert!(check_well_formed(&page(bad)).is_err(), "{bad}");
     }
 }

@@ -3,29 +3,30 @@
 mod fixture;
 mod markup;
 
-use fixture::{broken, held, huge, plan};
+use fixture::{example_plan, failing_outcome, huge_run, passing_outcome};
 
-use super::heading::since_users_began;
-use super::{DrillStory, drill_page};
+use super::drill_summary::rebase_to_workload_start;
+use super::{DrillSummary, render_drill_page};
 
 use crate::plan::{NodeId, Plan};
-use crate::prose::Names;
-use crate::record::{Happening, Outcome, Phase};
+use crate::prose::ClusterNames;
+use crate::record::{Phase, RunEvent, RunOutcome};
 
-const REPLAY: &str = "sojourn-sim replay 4711 --scenario <any>";
+const REPLAY_COMMAND: &str = "sojourn-sim replay 4711 --scenario <any>";
 
-fn page(plan: &Plan, outcome: &Outcome) -> String {
-    super::page(plan, outcome, REPLAY)
+fn render_report(plan: &Plan, outcome: &RunOutcome) -> String {
+    super::render_page(plan, outcome, REPLAY_COMMAND)
 }
 
 #[test]
-fn tells_the_verdict_every_node_and_each_fault() {
-    let (plan, outcome) = (plan(), held());
-    let page = page(&plan, &outcome);
+fn shows_verdict_nodes_and_faults() {
+    let plan = example_plan();
+    let outcome = passing_outcome();
+    let page = render_report(&plan, &outcome);
     assert!(page.contains("No invariant was violated"));
     assert!(page.contains("<code>sojourn-sim replay 4711 --scenario &lt;any&gt;</code>"));
     assert!(page.contains(&format!("{:032x}", outcome.trace_hash)));
-    for name in Names::new(&plan.shape).all_nodes() {
+    for name in ClusterNames::new(&plan.shape).all_nodes() {
         assert!(page.contains(&format!(">{name}<title>")), "{name} has no lane");
     }
     assert!(page.contains(&format!(">{}<title>", NodeId(9))), "the node that a fault added has no lane");
@@ -38,8 +39,8 @@ fn tells_the_verdict_every_node_and_each_fault() {
 }
 
 #[test]
-fn tells_what_broke_and_shows_the_session_in_question() {
-    let page = page(&plan(), &broken());
+fn shows_violation_and_selects_involved_session() {
+    let page = render_report(&example_plan(), &failing_outcome());
     assert!(page.contains("I6 violated after 31.25 s"));
     assert!(page.contains("No resurrection"));
     assert!(page.contains("class=\"break\""));
@@ -50,17 +51,17 @@ fn tells_what_broke_and_shows_the_session_in_question() {
 }
 
 #[test]
-fn nodes_of_the_plan_have_names_everywhere() {
-    let mut outcome = broken();
+fn refers_to_initial_nodes_by_name() {
+    let mut outcome = failing_outcome();
     let detail = "node 1 hides what node 9 and node 8 show".to_owned();
-    outcome.timeline.push((31_250_000, Happening::Impossible { invariant: "I17", detail }));
-    let page = page(&plan(), &outcome);
-    for (node, _) in plan().shape.placed() {
+    outcome.timeline.push((31_250_000, RunEvent::ViolationDetected { invariant: "I17", detail }));
+    let page = render_report(&example_plan(), &outcome);
+    for (node, _) in example_plan().shape.nodes_with_regions() {
         for after in ["<", " ", ",", ":", "."] {
             assert!(!page.contains(&format!("{node}{after}")), "{node} has no name");
         }
     }
-    for told in [
+    for expected in [
         "<p>tokyo-2 shows session 3 as live",
         "acknowledged by frankfurt-1 at 14.823 s",
         "frankfurt-1, virginia-1, tokyo-1 from the other nodes (messages are delayed until it heals), from",
@@ -72,89 +73,98 @@ fn nodes_of_the_plan_have_names_everywhere() {
         ": frankfurt-1 returned: live,",
         "frankfurt-2 hides what node 9 and tokyo-3 show",
     ] {
-        assert!(page.contains(told), "{told}");
+        assert!(page.contains(expected), "{expected}");
     }
 }
 
 #[test]
-fn a_drill_has_its_name_its_verdict_and_the_times_of_its_file() {
-    let (plan, outcome) = (plan(), held());
+fn drill_report_shows_name_verdict_and_rebased_times() {
+    let plan = example_plan();
+    let outcome = passing_outcome();
     let verdict = vec!["PASSED. <all>".to_owned(), "  eu  with no fault: 7 requests".to_owned()];
-    let story = DrillStory { name: "A region & its outage", verdict: &verdict };
-    let page = drill_page(&plan, &outcome, REPLAY, &story);
+    let summary = DrillSummary { name: "A region & its outage", verdict_lines: &verdict };
+    let page = render_drill_page(&plan, &outcome, REPLAY_COMMAND, &summary);
     assert!(page.contains("<title>A region &amp; its outage, "));
     assert!(page.contains("<h1>A region &amp; its outage</h1>"));
     assert!(page.contains("<pre>PASSED. &lt;all&gt;\n  eu  with no fault: 7 requests</pre>"));
-    markup::check(&page).unwrap();
+    markup::check_well_formed(&page).unwrap();
     let (began_us, _) =
-        outcome.timeline.iter().find(|(_, it)| *it == Happening::Phase(Phase::Chaos)).unwrap();
-    let first = |outcome: &Outcome| {
-        let faults = outcome.timeline.iter().filter(|(_, it)| matches!(it, Happening::FaultBegan { .. }));
+        outcome.timeline.iter().find(|(_, it)| *it == RunEvent::PhaseStarted(Phase::Chaos)).unwrap();
+    let first = |outcome: &RunOutcome| {
+        let faults = outcome.timeline.iter().filter(|(_, it)| matches!(it, RunEvent::FaultStarted { .. }));
         faults.map(|(at_us, _)| *at_us).min().unwrap()
     };
-    assert_eq!(first(&since_users_began(&outcome)), first(&outcome) - began_us);
+    assert_eq!(first(&rebase_to_workload_start(&outcome)), first(&outcome) - began_us);
 }
 
 #[test]
 fn the_markup_is_balanced_and_ids_are_unique() {
-    for outcome in [held(), broken()] {
-        markup::check(&page(&plan(), &outcome)).unwrap();
+    for outcome in [passing_outcome(), failing_outcome()] {
+        markup::check_well_formed(&render_report(&example_plan(), &outcome)).unwrap();
     }
 }
 
 #[test]
-fn nothing_that_a_plan_names_is_markup() {
-    let (mut plan, mut outcome) = (plan(), broken());
+fn escapes_text_from_plan_and_violation() {
+    let mut plan = example_plan();
+    let mut outcome = failing_outcome();
     let hostile = "</svg><script>alert(\"1\")</script>&'";
     plan.scenario = Some(hostile.into());
     plan.shape.regions[0].name = hostile.into();
     outcome.violation.as_mut().unwrap().detail = hostile.into();
-    let page = page(&plan, &outcome);
+    let page = render_report(&plan, &outcome);
     assert!(!page.contains("<script>alert"));
     assert!(page.contains("&lt;script&gt;alert(&quot;1&quot;)&lt;/script&gt;&amp;&#39;"));
-    markup::check(&page).unwrap();
+    markup::check_well_formed(&page).unwrap();
 }
 
 #[test]
-fn needs_nothing_from_outside() {
-    let page = page(&plan(), &held());
+fn references_no_external_resources() {
+    let page = render_report(&example_plan(), &passing_outcome());
     for outside in ["http:", "https:", "src=", "@import", "url(\"", "//cdn"] {
         assert!(!page.contains(outside), "{outside}");
     }
 }
 
 #[test]
-fn the_same_outcome_gives_the_same_bytes() {
-    assert!(page(&plan(), &held()) == page(&plan(), &held()));
-    assert!(page(&plan(), &held()) != page(&plan(), &broken()));
+fn rendering_is_deterministic() {
+    assert!(
+        render_report(&example_plan(), &passing_outcome())
+            == render_report(&example_plan(), &passing_outcome())
+    );
+    assert!(
+        render_report(&example_plan(), &passing_outcome())
+            != render_report(&example_plan(), &failing_outcome())
+    );
 }
 
 #[test]
-fn a_long_run_stays_small() {
-    let (plan, outcome) = huge();
-    let page = page(&plan, &outcome);
+fn report_of_long_run_stays_below_2_mb() {
+    let (plan, outcome) = huge_run();
+    let page = render_report(&plan, &outcome);
     assert!(page.len() < 2_000_000, "{} bytes", page.len());
     assert!(page.contains("1500 of 30000 shown"));
-    markup::check(&page).unwrap();
+    markup::check_well_formed(&page).unwrap();
 }
 
 #[test]
 fn a_run_without_a_timeline_still_has_a_verdict() {
-    let mut outcome = broken();
+    let mut outcome = failing_outcome();
     outcome.timeline.clear();
-    let page = page(&plan(), &outcome);
+    let page = render_report(&example_plan(), &outcome);
     assert!(page.contains("I6 violated after"));
-    markup::check(&page).unwrap();
+    markup::check_well_formed(&page).unwrap();
 }
 
 /// Writes sample reports for manual inspection: `REPORT_FOLDER=... cargo test write_sample_reports --
 /// --ignored`.
 #[test]
 #[ignore = "writes files to look at"]
-fn report_pages() {
-    let folder = std::path::PathBuf::from(std::env::var("REPORT_FOLDER").unwrap());
-    let (huge_plan, huge) = huge();
-    std::fs::write(folder.join("held.html"), page(&plan(), &held())).unwrap();
-    std::fs::write(folder.join("broken.html"), page(&plan(), &broken())).unwrap();
-    std::fs::write(folder.join("huge.html"), page(&huge_plan, &huge)).unwrap();
+fn write_sample_reports() {
+    let directory = std::path::PathBuf::from(std::env::var("REPORT_FOLDER").unwrap());
+    let (huge_plan, huge) = huge_run();
+    std::fs::write(directory.join("held.html"), render_report(&example_plan(), &passing_outcome())).unwrap();
+    std::fs::write(directory.join("broken.html"), render_report(&example_plan(), &failing_outcome()))
+        .unwrap();
+    std::fs::write(directory.join("huge.html"), render_report(&huge_plan, &huge)).unwrap();
 }

@@ -7,20 +7,20 @@ use clap::FromArgMatches;
 use crate::args::help::GROUPS;
 use crate::args::{Cli, command};
 
-fn help(path: &str) -> String {
+fn render_help(path: &str) -> String {
     let words = ["sojourn"].into_iter().chain(path.split_whitespace()).chain(["--help"]);
     command().try_get_matches_from(words).unwrap_err().to_string()
 }
 
 #[test]
-fn every_command_is_in_one_group_and_its_line_fits_a_terminal() {
+fn help_lists_each_command_once_within_80_columns() {
     let command = command();
     let visible = command.get_subcommands().filter(|it| !it.is_hide_set()).map(clap::Command::get_name);
     let mut grouped: Vec<&str> = GROUPS.iter().flat_map(|(_, names)| names.iter().copied()).collect();
     grouped.sort_unstable();
     assert_eq!(grouped, Vec::from_iter(visible.collect::<BTreeSet<_>>()));
 
-    let help = help("");
+    let help = render_help("");
     let (commands, _) = help.split_once("Options:").unwrap();
     assert!(commands.contains("Monitoring:\n  status "), "{help}");
     assert!(commands.lines().all(|line| line.chars().count() <= 80), "{help}");
@@ -28,7 +28,7 @@ fn every_command_is_in_one_group_and_its_line_fits_a_terminal() {
 
 #[test]
 fn cluster_flags_are_shown_where_they_apply_and_accepted_everywhere() {
-    let shown = |path| ["--data <", "--endpoints <"].map(|flag| help(path).contains(flag));
+    let shown = |path| ["--data <", "--endpoints <"].map(|flag| render_help(path).contains(flag));
     assert_eq!(shown("session get"), [true, true]);
     assert_eq!(shown("node drain"), [true, true]);
     assert_eq!(shown("link cut"), [true, false]);

@@ -9,12 +9,12 @@ use sojourn_bench::args::{Mix, Part};
 use super::*;
 
 #[test]
-fn the_definition_is_consistent() {
+fn clap_definition_is_valid() {
     command().debug_assert();
 }
 
 #[test]
-fn up_takes_regions_and_links() {
+fn up_parses_region_and_wan_options() {
     let line = [
         "sojourn",
         "up",
@@ -35,14 +35,14 @@ fn up_takes_regions_and_links() {
 }
 
 #[test]
-fn output_and_data_may_stand_anywhere() {
+fn accepts_global_flags_after_subcommand() {
     let cli = Cli::try_parse_from(["sojourn", "status", "--output", "json", "--data", "/x"]).unwrap();
     assert_eq!(cli.output, Format::Json);
     assert_eq!(cli.access.data_dir(), std::path::PathBuf::from("/x"));
 }
 
 #[test]
-fn heal_needs_two_regions_or_all() {
+fn link_heal_requires_two_regions_or_all_flag() {
     let parse = |rest: &[&str]| Cli::try_parse_from([&["sojourn", "link", "heal"], rest].concat()).is_ok();
     assert!(parse(&["eu", "us"]));
     assert!(parse(&["--all"]));
@@ -52,13 +52,13 @@ fn heal_needs_two_regions_or_all() {
 }
 
 #[test]
-fn a_read_cannot_ask_for_each_quorum() {
+fn rejects_each_quorum_for_reads() {
     let line = ["sojourn", "session", "get", "id", "--consistency", "each-quorum"];
     assert!(Cli::try_parse_from(line).is_err());
 }
 
 #[test]
-fn an_id_may_begin_with_a_hyphen() {
+fn explain_and_watch_accept_id_with_leading_hyphen() {
     let line = ["sojourn", "explain", "--output", "json", "shop", "-x7"];
     let cli = Cli::try_parse_from(line).unwrap();
     let Command::Explain(explain) = cli.command else { panic!("not explain") };
@@ -69,7 +69,7 @@ fn an_id_may_begin_with_a_hyphen() {
 }
 
 #[test]
-fn every_command_about_a_session_takes_such_an_id() {
+fn session_commands_accept_id_with_leading_hyphen() {
     let id_of = |rest: &[&str]| {
         let line = [&["sojourn", "session"], rest, &["--namespace", "shop"]].concat();
         let Command::Session(session) = Cli::try_parse_from(line).unwrap().command else {
@@ -107,7 +107,7 @@ fn every_command_about_a_session_takes_such_an_id() {
 }
 
 #[test]
-fn a_negative_amount_is_an_amount() {
+fn session_add_accepts_negative_amount() {
     let line = ["sojourn", "session", "add", "id", "stock=-2", "--member", "tags=a"];
     let Command::Session(session) = Cli::try_parse_from(line).unwrap().command else { panic!("not session") };
     let SessionCommand::Add(add) = session.command else { panic!("not add") };
@@ -116,7 +116,7 @@ fn a_negative_amount_is_an_amount() {
 }
 
 #[test]
-fn bench_takes_parts_and_refuses_a_mix_of_nothing() {
+fn bench_parses_selection_and_rejects_empty_workload() {
     let parse = |rest: &[&str]| match Cli::try_parse_from([&["sojourn", "bench"], rest].concat())?.command {
         Command::Bench(bench) => Ok(bench),
         other => panic!("not bench: {other:?}"),
@@ -134,23 +134,27 @@ fn bench_takes_parts_and_refuses_a_mix_of_nothing() {
 }
 
 /// Collects every command that has no subcommands, along with its path, such as "session set".
-fn leaves(command: &clap::Command, path: &str, found: &mut Vec<(String, clap::Command)>) {
-    for below in command.get_subcommands().filter(|below| below.get_name() != "help") {
-        leaves(below, &format!("{path} {}", below.get_name()), found);
+fn collect_leaf_commands(
+    command: &clap::Command,
+    path: &str,
+    leaf_commands: &mut Vec<(String, clap::Command)>,
+) {
+    for subcommand in command.get_subcommands().filter(|subcommand| subcommand.get_name() != "help") {
+        collect_leaf_commands(subcommand, &format!("{path} {}", subcommand.get_name()), leaf_commands);
     }
     if !command.has_subcommands() {
-        found.push((path.trim().to_owned(), command.clone()));
+        leaf_commands.push((path.trim().to_owned(), command.clone()));
     }
 }
 
 #[test]
-fn json_and_a_namespace_are_asked_for_alike_everywhere() {
+fn json_and_namespace_flags_are_consistent_across_commands() {
     let mut command = Cli::command();
     command.build();
-    let mut found = Vec::new();
-    leaves(&command, "", &mut found);
-    assert!(found.len() > 30, "{}", found.len());
-    for (path, command) in found {
+    let mut leaf_commands = Vec::new();
+    collect_leaf_commands(&command, "", &mut leaf_commands);
+    assert!(leaf_commands.len() > 30, "{}", leaf_commands.len());
+    for (path, command) in leaf_commands {
         let json = command.get_arguments().find(|it| it.get_id() == JSON_OUTPUT);
         let expected = if path == "session set" { "json-output" } else { "json" };
         assert_eq!(json.and_then(clap::Arg::get_long), Some(expected), "{path}");
@@ -162,7 +166,7 @@ fn json_and_a_namespace_are_asked_for_alike_everywhere() {
 }
 
 #[test]
-fn json_of_values_is_not_json_of_results() {
+fn json_value_flag_is_distinct_from_json_output_flag() {
     let parse = |line: &[&str]| {
         let cli = Cli::try_parse_from(line).unwrap();
         let format = cli.format();
@@ -178,7 +182,7 @@ fn json_of_values_is_not_json_of_results() {
 }
 
 #[test]
-fn one_argument_of_explain_is_the_id() {
+fn explain_treats_single_argument_as_session_id() {
     let parse = |rest: &[&str]| {
         let cli = Cli::try_parse_from([&["sojourn", "explain"], rest].concat()).unwrap();
         let Command::Explain(explain) = cli.command else { panic!("not explain") };
@@ -191,7 +195,7 @@ fn one_argument_of_explain_is_the_id() {
 }
 
 #[test]
-fn a_namespace_is_named_once() {
+fn rejects_duplicate_or_missing_namespace() {
     let parse = |line: &[&str]| Cli::try_parse_from(line);
     for twice in [
         &["sojourn", "watch", "shop", "--namespace", "bank"][..],

@@ -8,22 +8,22 @@ use sojourn_toolkit::args::access::HEADING;
 use crate::args::command;
 use crate::args::help::GROUPS;
 
-const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/cli.md");
-const MARKER: &str = "<!-- Generated from the help. To update: UPDATE_DOCS=1 cargo test --workspace --bin sojourn reference -->\n";
+const REFERENCE_PAGE_PATH: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/cli.md");
+const GENERATED_SECTION_MARKER: &str = "<!-- Generated from the help. To update: UPDATE_DOCS=1 cargo test --workspace --bin sojourn reference -->\n";
 
 #[test]
 fn the_cli_reference_matches_the_help() {
-    let page = std::fs::read_to_string(PAGE).unwrap();
-    let (introduction, _) = page.split_once(MARKER).unwrap();
-    let current = format!("{introduction}{MARKER}{}", reference());
+    let page = std::fs::read_to_string(REFERENCE_PAGE_PATH).unwrap();
+    let (introduction, _) = page.split_once(GENERATED_SECTION_MARKER).unwrap();
+    let current = format!("{introduction}{GENERATED_SECTION_MARKER}{}", generate_reference());
     if std::env::var_os("UPDATE_DOCS").is_some() {
-        std::fs::write(PAGE, current).unwrap();
+        std::fs::write(REFERENCE_PAGE_PATH, current).unwrap();
     } else {
-        assert!(page == current, "docs/reference/cli.md is out of date: {MARKER}");
+        assert!(page == current, "docs/reference/cli.md is out of date: {GENERATED_SECTION_MARKER}");
     }
 }
 
-fn reference() -> String {
+fn generate_reference() -> String {
     let mut root = command().disable_help_subcommand(true);
     root.build();
     let mut text = "\n## Commands\n\n| Task | Commands |\n|---|---|\n".to_owned();
@@ -33,15 +33,20 @@ fn reference() -> String {
     }
     text.push_str("| Server | [sojournd](#sojournd) |\n");
     for name in GROUPS.iter().flat_map(|(_, names)| *names) {
-        section(&mut text, root.find_subcommand(name).unwrap(), &root, &format!("sojourn {name}"));
+        write_command_section(
+            &mut text,
+            root.find_subcommand(name).unwrap(),
+            &root,
+            &format!("sojourn {name}"),
+        );
     }
     let mut server = sojourn_node::daemon::command();
     server.build();
-    section(&mut text, &server, &root, "sojournd");
+    write_command_section(&mut text, &server, &root, "sojournd");
     text
 }
 
-fn section(text: &mut String, command: &Command, parent: &Command, path: &str) {
+fn write_command_section(text: &mut String, command: &Command, parent: &Command, path: &str) {
     let level = if path.split(' ').count() > 2 { "###" } else { "##" };
     let about = command.get_long_about().or(command.get_about()).unwrap().to_string();
     writeln!(text, "\n{level} {path}\n\n{}.", about.trim_end_matches('.')).unwrap();
@@ -55,28 +60,30 @@ fn section(text: &mut String, command: &Command, parent: &Command, path: &str) {
     let is_common = |arg: &Arg| {
         arg.get_help_heading() == Some(HEADING) || ["help", "version"].contains(&arg.get_id().as_str())
     };
-    let own =
+    let documented_args =
         command.get_arguments().filter(|arg| !arg.is_hide_set() && !is_inherited(arg) && !is_common(arg));
-    let rows: String = own.map(|arg| format!("| `{}` | {} |\n", name(arg), description(arg))).collect();
+    let rows: String = documented_args
+        .map(|arg| format!("| `{}` | {} |\n", format_arg_name(arg), format_arg_description(arg)))
+        .collect();
     if !rows.is_empty() {
         write!(text, "\n| Argument | Description |\n|---|---|\n{rows}").unwrap();
     }
     if let Some(examples) = command.get_after_help() {
         writeln!(text, "\n```text\n{examples}\n```").unwrap();
     }
-    for below in command.get_subcommands().filter(|it| !it.is_hide_set() && it.get_name() != "help") {
-        section(text, below, command, &format!("{path} {}", below.get_name()));
+    for subcommand in command.get_subcommands().filter(|it| !it.is_hide_set() && it.get_name() != "help") {
+        write_command_section(text, subcommand, command, &format!("{path} {}", subcommand.get_name()));
     }
 }
 
 /// Formats an argument's name for the table. Strips the brackets of a positional argument, because the usage
 /// line already shows whether it is optional.
-fn name(arg: &Arg) -> String {
+fn format_arg_name(arg: &Arg) -> String {
     let name = arg.to_string();
     if arg.is_positional() { name.replace(['<', '>', '[', ']'], "") } else { name }
 }
 
-fn description(arg: &Arg) -> String {
+fn format_arg_description(arg: &Arg) -> String {
     let help = arg.get_long_help().or(arg.get_help()).unwrap().to_string();
     let mut text = format!("{}.", help.trim_end_matches('.'));
     if arg.get_action().takes_values() {

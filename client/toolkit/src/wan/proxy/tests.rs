@@ -1,23 +1,23 @@
 use std::time::Duration;
 
 use super::*;
-use crate::wan::Shape;
+use crate::wan::LinkShape;
 
-fn link(delay_ms: u64) -> Arc<Link> {
-    Arc::new(Link::new(Shape { delay: Duration::from_millis(delay_ms), ..Shape::default() }))
+fn link_with_delay(delay_ms: u64) -> Arc<Link> {
+    Arc::new(Link::new(LinkShape { delay: Duration::from_millis(delay_ms), ..LinkShape::default() }))
 }
 
 /// Forwards data through `link` between two in-memory pipes, and returns the ends for writing and reading.
-fn pumped(link: Arc<Link>) -> (tokio::io::DuplexStream, tokio::io::DuplexStream) {
+fn pipe_through_link(link: Arc<Link>) -> (tokio::io::DuplexStream, tokio::io::DuplexStream) {
     let (entry, mut from) = tokio::io::duplex(1 << 16);
     let (mut to, exit) = tokio::io::duplex(1 << 16);
-    host::spawn(async move { pump(&mut from, &mut to, &link).await });
+    host::spawn(async move { forward_through_link(&mut from, &mut to, &link).await });
     (entry, exit)
 }
 
 #[tokio::test(start_paused = true)]
 async fn bytes_arrive_in_order_after_the_delay() {
-    let (mut entry, mut exit) = pumped(link(40));
+    let (mut entry, mut exit) = pipe_through_link(link_with_delay(40));
     let start = host::now();
     entry.write_all(b"first ").await.unwrap();
     tokio::time::sleep(Duration::from_millis(10)).await;
@@ -31,9 +31,9 @@ async fn bytes_arrive_in_order_after_the_delay() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_cut_holds_bytes_and_a_heal_delivers_them() {
-    let link = link(40);
-    let (mut entry, mut exit) = pumped(link.clone());
+async fn partitioned_link_holds_data_until_healed() {
+    let link = link_with_delay(40);
+    let (mut entry, mut exit) = pipe_through_link(link.clone());
     link.set_mode(LinkMode::Cut);
     entry.write_all(b"held").await.unwrap();
     let mut read = [0; 4];
@@ -45,8 +45,8 @@ async fn a_cut_holds_bytes_and_a_heal_delivers_them() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_end_arrives_after_the_last_byte() {
-    let (mut entry, mut exit) = pumped(link(40));
+async fn eof_arrives_after_the_last_byte() {
+    let (mut entry, mut exit) = pipe_through_link(link_with_delay(40));
     entry.write_all(b"bye").await.unwrap();
     drop(entry);
     let mut read = Vec::new();
@@ -55,16 +55,17 @@ async fn the_end_arrives_after_the_last_byte() {
 }
 
 #[tokio::test]
-async fn a_reset_breaks_connections_and_refuses_new_ones() {
+async fn reset_closes_connections_and_rejects_new_ones() {
     let server = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let (there, back) = (link(0), link(0));
+    let outbound = link_with_delay(0);
+    let inbound = link_with_delay(0);
     let target = server.local_addr().unwrap().to_string();
-    let proxy = Proxy::start(target, there.clone(), back).await.unwrap();
+    let proxy = Proxy::start(target, outbound.clone(), inbound).await.unwrap();
     let mut caller = TcpStream::connect(proxy.address()).await.unwrap();
     let (mut callee, _) = server.accept().await.unwrap();
     caller.write_all(b"x").await.unwrap();
     callee.read_u8().await.unwrap();
-    there.set_mode(LinkMode::Reset);
+    outbound.set_mode(LinkMode::Reset);
     assert_eq!(caller.read(&mut [0; 1]).await.unwrap_or(0), 0);
     let mut refused = TcpStream::connect(proxy.address()).await.unwrap();
     assert_eq!(refused.read(&mut [0; 1]).await.unwrap_or(0), 0);

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use crate::command::{Changes, Create};
 use crate::session::{Body, Dot, Key, Name, Register, Session, SessionLimits, Value, ValueKind};
 
-const KIND: &str = "policy";
+const RECORD_KIND: &str = "policy";
 
 /// The action to take when a login would exceed a principal's session limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -112,7 +112,7 @@ impl Policy {
     /// Derives the key of the record that stores a namespace's policy.
     #[must_use]
     pub fn key(secret: &[u8; 32], namespace: &str) -> Key {
-        Key::global(secret, KIND, &[namespace])
+        Key::global(secret, RECORD_KIND, &[namespace])
     }
 
     /// Returns a policy with the timeouts of the named preset, or `None` if there is no such preset.
@@ -133,14 +133,15 @@ impl Policy {
 
     /// Reads a policy from its record.
     #[must_use]
-    pub fn of(record: &Session) -> Self {
+    pub fn from_record(record: &Session) -> Self {
         let mut policy = Self::default();
         let Some(body) = record.body() else { return policy };
         for (name, register) in &body.attributes {
-            policy.set(name, number(register));
+            policy.set(name, decode_setting(register));
         }
-        policy.ended_before_ms = body.attributes.get(ENDED_BEFORE_MS).and_then(number).unwrap_or(0);
-        let version = body.counters.get(VERSION).map_or(0, crate::session::Counter::value);
+        policy.ended_before_ms =
+            body.attributes.get(ENDED_BEFORE_ATTRIBUTE).and_then(decode_setting).unwrap_or(0);
+        let version = body.counters.get(VERSION_COUNTER).map_or(0, crate::session::Counter::value);
         policy.version = u64::try_from(version).unwrap_or(0);
         policy
     }
@@ -148,15 +149,15 @@ impl Policy {
     /// Returns the changes that store this policy in its record. They remove all unset settings, and
     /// increment the version.
     #[must_use]
-    pub fn changes(&self) -> Changes {
+    pub fn to_changes(&self) -> Changes {
         let set: Vec<(Name, Value)> =
-            self.settings().map(|(name, value)| (Arc::from(name), text(value))).collect();
+            self.settings().map(|(name, value)| (Arc::from(name), encode_setting(value))).collect();
         let is_set = |name: &&&str| self.settings().any(|(set, _)| set == **name);
         let removed = Self::SETTINGS.iter().filter(|name| !is_set(name));
         Changes {
             remove_attributes: removed.map(|name| Arc::from(*name)).collect(),
             set_attributes: set,
-            add_counters: vec![(VERSION.into(), 1)],
+            add_counters: vec![(VERSION_COUNTER.into(), 1)],
             ..Changes::default()
         }
     }
@@ -164,13 +165,16 @@ impl Policy {
     /// Returns the changes for a namespace logout, which ends all sessions created before `before_ms`.
     #[must_use]
     pub fn end_sessions(before_ms: u64) -> Changes {
-        Changes { set_attributes: vec![(ENDED_BEFORE_MS.into(), text(before_ms))], ..Changes::default() }
+        Changes {
+            set_attributes: vec![(ENDED_BEFORE_ATTRIBUTE.into(), encode_setting(before_ms))],
+            ..Changes::default()
+        }
     }
 
     /// Returns the time of the write `dot` in milliseconds since the Unix epoch, if that write was a
     /// namespace logout.
-    pub(super) fn ended_sessions_at_ms(body: &Body, dot: Dot) -> Option<u64> {
-        let ended = body.attributes.get(ENDED_BEFORE_MS)?;
+    pub(super) fn namespace_logout_time_ms(body: &Body, dot: Dot) -> Option<u64> {
+        let ended = body.attributes.get(ENDED_BEFORE_ATTRIBUTE)?;
         ended.writes().iter().find(|write| write.dot == dot).map(|write| write.hlc >> 16)
     }
 
@@ -200,11 +204,15 @@ impl Policy {
 
     /// Returns the node's limits with this policy applied. A policy can lower a limit, but never raise it.
     #[must_use]
-    pub fn limits(&self, node: &SessionLimits) -> SessionLimits {
-        let lower = |own: usize, set: Option<u64>| {
-            set.and_then(|set| usize::try_from(set).ok()).map_or(own, |set| own.min(set))
+    pub fn effective_limits(&self, node: &SessionLimits) -> SessionLimits {
+        let lower = |node_limit: usize, policy_limit: Option<u64>| {
+            policy_limit
+                .and_then(|policy_limit| usize::try_from(policy_limit).ok())
+                .map_or(node_limit, |policy_limit| node_limit.min(policy_limit))
         };
-        let lower_ms = |own: u64, set: Option<u64>| set.map_or(own, |set| own.min(set));
+        let lower_ms = |node_limit: u64, policy_limit: Option<u64>| {
+            policy_limit.map_or(node_limit, |policy_limit| node_limit.min(policy_limit))
+        };
         SessionLimits {
             attributes_max: lower(node.attributes_max, self.attributes_max),
             value_bytes_max: lower(node.value_bytes_max, self.value_bytes_max),
@@ -234,41 +242,76 @@ impl Policy {
     /// Returns `None` if `tighten_at_once` is off or the policy sets no timeout. Only the session's own
     /// timeouts apply in that case.
     #[must_use]
-    pub fn tightened_ms(&self, created_ms: u64, last_seen_ms: u64) -> Option<u64> {
+    pub fn tightened_deadline_ms(&self, created_ms: u64, last_seen_ms: u64) -> Option<u64> {
         if self.tighten_at_once != Some(1) {
             return None;
         }
-        let ends = [(self.absolute_timeout_ms, created_ms), (self.idle_timeout_ms, last_seen_ms)];
-        ends.into_iter().filter_map(|(timeout_ms, from_ms)| Some(from_ms.saturating_add(timeout_ms?))).min()
+        let timeouts = [(self.absolute_timeout_ms, created_ms), (self.idle_timeout_ms, last_seen_ms)];
+        timeouts
+            .into_iter()
+            .filter_map(|(timeout_ms, from_ms)| Some(from_ms.saturating_add(timeout_ms?)))
+            .min()
     }
 
     /// Returns the command that creates this policy's record, with the longest timeouts that `limits` allows.
     #[must_use]
-    pub fn create(&self, namespace: Arc<str>, limits: &SessionLimits) -> Create {
+    pub fn to_create_command(&self, namespace: Arc<str>, limits: &SessionLimits) -> Create {
         Create {
             namespace,
             idle_timeout_ms: limits.idle_timeout_ms_max,
             absolute_timeout_ms: limits.absolute_timeout_ms_max,
-            changes: self.changes(),
+            changes: self.to_changes(),
         }
     }
 }
 
 /// The name of the attribute that stores [`Policy::ended_before_ms`].
-const ENDED_BEFORE_MS: &str = "ended_before_ms";
+const ENDED_BEFORE_ATTRIBUTE: &str = "ended_before_ms";
 
 /// The name of the counter that stores the policy's version.
-const VERSION: &str = "version";
+const VERSION_COUNTER: &str = "version";
 
 /// The highest allowed value of [`Policy::sessions_max`].
 const SESSIONS_MAX_CEILING: u64 = 1_000;
 
-fn text(value: u64) -> Value {
+fn encode_setting(value: u64) -> Value {
     Value { kind: ValueKind::Text, bytes: value.to_string().into() }
 }
 
-fn number(register: &Register<Value>) -> Option<u64> {
+fn decode_setting(register: &Register<Value>) -> Option<u64> {
     std::str::from_utf8(&register.value()?.bytes).ok()?.parse().ok()
+}
+
+impl Policy {
+    #[deprecated(note = "renamed to `from_record`")]
+    #[doc(hidden)]
+    pub fn of(record: &Session) -> Self {
+        Self::from_record(record)
+    }
+
+    #[deprecated(note = "renamed to `to_changes`")]
+    #[doc(hidden)]
+    pub fn changes(&self) -> Changes {
+        self.to_changes()
+    }
+
+    #[deprecated(note = "renamed to `effective_limits`")]
+    #[doc(hidden)]
+    pub fn limits(&self, node: &SessionLimits) -> SessionLimits {
+        self.effective_limits(node)
+    }
+
+    #[deprecated(note = "renamed to `tightened_deadline_ms`")]
+    #[doc(hidden)]
+    pub fn tightened_ms(&self, created_ms: u64, last_seen_ms: u64) -> Option<u64> {
+        self.tightened_deadline_ms(created_ms, last_seen_ms)
+    }
+
+    #[deprecated(note = "renamed to `to_create_command`")]
+    #[doc(hidden)]
+    pub fn create(&self, namespace: Arc<str>, limits: &SessionLimits) -> Create {
+        self.to_create_command(namespace, limits)
+    }
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::directory::testing::write;
+use crate::directory::testing::apply_changes;
 use crate::session::{DecodeLimits, epoch};
 use crate::step::testing::dot;
 
@@ -21,25 +21,25 @@ impl Replica {
     }
 
     fn principal(&self) -> Principal {
-        Principal::of(&self.record)
+        Principal::from_records(&self.record)
     }
 
     fn write(&mut self, changes: Changes) {
         self.seq += 1;
-        write(&mut self.record, changes, dot(self.replica, self.seq), NOW_MS + self.seq);
+        apply_changes(&mut self.record, changes, dot(self.replica, self.seq), NOW_MS + self.seq);
     }
 
-    fn take(&mut self, other: &Self) {
+    fn merge_from(&mut self, other: &Self) {
         match (&mut self.record, &other.record) {
-            (Some(own), Some(other)) => own.merge(other.clone()),
-            (own @ None, other) => own.clone_from(other),
+            (Some(local), Some(other)) => local.merge(other.clone()),
+            (local @ None, other) => local.clone_from(other),
             (Some(_), None) => {}
         }
     }
 
     fn log_in(&mut self, number: u8, login_ms: u64, sessions_max: usize) -> AuthBlock {
         let auth = AuthBlock { epoch_seen: self.principal().epoch(), ..AuthBlock::default() };
-        self.write(self.principal().login(&entry(number, login_ms), sessions_max, &[], NOW_MS));
+        self.write(self.principal().record_login(&entry(number, login_ms), sessions_max, &[], NOW_MS));
         auth
     }
 
@@ -47,16 +47,16 @@ impl Replica {
         self.write(self.principal().log_out_everywhere([logout; 16], kept.map(key).as_ref()));
     }
 
-    fn ended(&self, number: u8, auth: &AuthBlock) -> Option<Ended> {
-        let ended = self.principal().ended(&key(number), auth, 0, NOW_MS);
+    fn end_cause(&self, number: u8, auth: &AuthBlock) -> Option<SessionEndCause> {
+        let ended = self.principal().end_cause(&key(number), auth, 0, NOW_MS);
         let ends_any =
-            |record: &Session| epoch::ends_any(&record.encode(), &DecodeLimits::default()).unwrap();
+            |record: &Session| epoch::ends_any_session(&record.encode(), &DecodeLimits::default()).unwrap();
         assert!(ended.is_none() || self.record.as_ref().is_some_and(ends_any), "a glance is enough");
         ended
     }
 
-    fn listed(&self) -> Vec<Key> {
-        self.principal().newest_first(NOW_MS).map(|entry| entry.key).collect()
+    fn listed_keys(&self) -> Vec<Key> {
+        self.principal().sessions_newest_first(NOW_MS).map(|entry| entry.key).collect()
     }
 }
 
@@ -64,8 +64,8 @@ fn key(number: u8) -> Key {
     Key([number; 16])
 }
 
-fn entry(number: u8, login_ms: u64) -> Entry {
-    Entry {
+fn entry(number: u8, login_ms: u64) -> SessionListEntry {
+    SessionListEntry {
         login_ms,
         key: key(number),
         deadline_ms: NOW_MS + 10,
@@ -75,141 +75,158 @@ fn entry(number: u8, login_ms: u64) -> Entry {
 }
 
 #[test]
-fn a_logout_everywhere_ends_what_it_has_not_seen_and_spares_later_logins() {
-    let (mut eu, mut us) = (Replica::new(1), Replica::new(2));
+fn global_logout_ends_concurrent_logins_but_not_later_ones() {
+    let mut eu = Replica::new(1);
+    let mut us = Replica::new(2);
     let unseen = us.log_in(1, 1, 0);
     eu.log_out_everywhere(1, None);
-    us.take(&eu);
-    assert_eq!(us.ended(1, &unseen), Some(Ended::Everywhere));
+    us.merge_from(&eu);
+    assert_eq!(us.end_cause(1, &unseen), Some(SessionEndCause::Everywhere));
     let later = us.log_in(2, 2, 0);
-    assert_eq!(us.ended(2, &later), None);
-    eu.take(&us);
-    assert_eq!(eu.ended(1, &unseen), Some(Ended::Everywhere));
-    assert_eq!(eu.ended(2, &later), None);
+    assert_eq!(us.end_cause(2, &later), None);
+    eu.merge_from(&us);
+    assert_eq!(eu.end_cause(1, &unseen), Some(SessionEndCause::Everywhere));
+    assert_eq!(eu.end_cause(2, &later), None);
 }
 
 #[test]
-fn a_logout_of_all_others_spares_one_from_itself_only() {
-    let (mut eu, mut us) = (Replica::new(1), Replica::new(2));
-    let (kept, other) = (eu.log_in(1, 1, 0), eu.log_in(2, 2, 0));
-    us.take(&eu);
+fn exemption_applies_to_only_one_global_logout() {
+    let mut eu = Replica::new(1);
+    let mut us = Replica::new(2);
+    let kept = eu.log_in(1, 1, 0);
+    let other = eu.log_in(2, 2, 0);
+    us.merge_from(&eu);
     eu.log_out_everywhere(1, Some(1));
-    assert_eq!((eu.ended(1, &kept), eu.ended(2, &other)), (None, Some(Ended::Everywhere)));
+    assert_eq!((eu.end_cause(1, &kept), eu.end_cause(2, &other)), (None, Some(SessionEndCause::Everywhere)));
     us.log_out_everywhere(2, None);
-    eu.take(&us);
-    assert_eq!(eu.ended(1, &kept), Some(Ended::Everywhere), "the other logout did not spare it");
+    eu.merge_from(&us);
+    assert_eq!(
+        eu.end_cause(1, &kept),
+        Some(SessionEndCause::Everywhere),
+        "the other logout did not spare it"
+    );
     let again = eu.log_in(1, 3, 0);
     eu.log_out_everywhere(3, None);
     eu.log_out_everywhere(4, Some(1));
-    assert_eq!(eu.ended(1, &again), Some(Ended::Everywhere), "kept by a later one of the same node");
+    assert_eq!(
+        eu.end_cause(1, &again),
+        Some(SessionEndCause::Everywhere),
+        "kept by a later one of the same node"
+    );
 }
 
 #[test]
-fn one_session_is_ended_by_name() {
+fn ends_a_single_session_with_a_reason() {
     let mut eu = Replica::new(1);
     let auth = eu.log_in(1, 1, 0);
-    eu.write(eu.principal().end(&key(1), "lost_phone", 0, NOW_MS));
-    assert_eq!(eu.ended(1, &auth), Some(Ended::ByName { reason: "lost_phone".into() }));
-    assert!(eu.listed().is_empty());
+    eu.write(eu.principal().end_session(&key(1), "lost_phone", 0, NOW_MS));
+    assert_eq!(eu.end_cause(1, &auth), Some(SessionEndCause::ByName { reason: "lost_phone".into() }));
+    assert!(eu.listed_keys().is_empty());
 }
 
 #[test]
-fn the_oldest_session_ends_for_good() {
+fn session_limit_evicts_the_oldest_session_permanently() {
     let mut eu = Replica::new(1);
     let oldest = eu.log_in(1, 1, 2);
     for number in 2..4 {
         eu.log_in(number, number.into(), 2);
     }
-    assert_eq!(eu.listed(), [key(3), key(2)]);
-    let by_max = Some(Ended::ByName { reason: "sessions_max".into() });
-    assert_eq!(eu.ended(1, &oldest), by_max);
-    eu.write(eu.principal().forget(&key(3), 2, NOW_MS).unwrap());
-    assert_eq!(eu.ended(1, &oldest), by_max, "a newer one is over, and it does not come back");
-    assert!(eu.principal().forget(&key(3), 2, NOW_MS).is_none());
+    assert_eq!(eu.listed_keys(), [key(3), key(2)]);
+    let by_max = Some(SessionEndCause::ByName { reason: "sessions_max".into() });
+    assert_eq!(eu.end_cause(1, &oldest), by_max);
+    eu.write(eu.principal().unlist_session(&key(3), 2, NOW_MS).unwrap());
+    assert_eq!(eu.end_cause(1, &oldest), by_max, "a newer one is over, and it does not come back");
+    assert!(eu.principal().unlist_session(&key(3), 2, NOW_MS).is_none());
 }
 
 #[test]
-fn after_a_cut_every_replica_names_the_same_victims() {
-    let (mut eu, mut us) = (Replica::new(1), Replica::new(2));
+fn replicas_evict_the_same_sessions_after_a_network_partition() {
+    let mut eu = Replica::new(1);
+    let mut us = Replica::new(2);
     let auths: Vec<AuthBlock> = (1..3).map(|number| eu.log_in(number, number.into(), 2)).collect();
     let other = us.log_in(3, 3, 2);
-    eu.take(&us);
-    us.take(&eu);
+    eu.merge_from(&us);
+    us.merge_from(&eu);
     for replica in [&eu, &us] {
-        let ended = |number, auth| replica.principal().ended(&key(number), auth, 2, NOW_MS);
-        assert_eq!(ended(1, &auths[0]), Some(Ended::BySessionsMax));
+        let ended = |number, auth| replica.principal().end_cause(&key(number), auth, 2, NOW_MS);
+        assert_eq!(ended(1, &auths[0]), Some(SessionEndCause::BySessionsMax));
         assert_eq!((ended(2, &auths[1]), ended(3, &other)), (None, None));
     }
-    us.write(us.principal().forget(&key(3), 2, NOW_MS).unwrap());
-    let by_max = Some(Ended::ByName { reason: "sessions_max".into() });
-    assert_eq!(us.principal().ended(&key(1), &auths[0], 2, NOW_MS), by_max, "it does not come back");
+    us.write(us.principal().unlist_session(&key(3), 2, NOW_MS).unwrap());
+    let by_max = Some(SessionEndCause::ByName { reason: "sessions_max".into() });
+    assert_eq!(us.principal().end_cause(&key(1), &auths[0], 2, NOW_MS), by_max, "it does not come back");
 }
 
 /// Returns a replica that is one session over the limit after a network partition has healed, and the login
 /// of its oldest session.
-fn after_a_cut() -> (Replica, AuthBlock) {
-    let (mut eu, mut us) = (Replica::new(1), Replica::new(2));
+fn over_limit_after_network_partition() -> (Replica, AuthBlock) {
+    let mut eu = Replica::new(1);
+    let mut us = Replica::new(2);
     let victim = eu.log_in(1, 1, 2);
     eu.log_in(2, 2, 2);
     us.log_in(3, 3, 2);
-    eu.take(&us);
-    assert_eq!(eu.principal().ended(&key(1), &victim, 2, NOW_MS), Some(Ended::BySessionsMax));
+    eu.merge_from(&us);
+    assert_eq!(eu.principal().end_cause(&key(1), &victim, 2, NOW_MS), Some(SessionEndCause::BySessionsMax));
     (eu, victim)
 }
 
 #[test]
-fn whom_the_limit_has_ended_does_not_come_back_by_another_end_or_another_limit() {
-    let by_max = Some(Ended::ByName { reason: "sessions_max".into() });
-    let (mut eu, victim) = after_a_cut();
-    eu.write(eu.principal().end(&key(3), "lost_phone", 2, NOW_MS));
-    assert_eq!(eu.principal().ended(&key(1), &victim, 2, NOW_MS), by_max);
-    assert_eq!(eu.listed(), [key(2)]);
+fn evicted_session_stays_ended_when_a_slot_is_freed_or_the_limit_is_lifted() {
+    let by_max = Some(SessionEndCause::ByName { reason: "sessions_max".into() });
+    let (mut eu, victim) = over_limit_after_network_partition();
+    eu.write(eu.principal().end_session(&key(3), "lost_phone", 2, NOW_MS));
+    assert_eq!(eu.principal().end_cause(&key(1), &victim, 2, NOW_MS), by_max);
+    assert_eq!(eu.listed_keys(), [key(2)]);
 
-    let (mut eu, victim) = after_a_cut();
-    eu.write(eu.principal().settle(2, NOW_MS));
-    assert_eq!(eu.principal().ended(&key(1), &victim, 0, NOW_MS), by_max);
-    assert!(eu.principal().settle(2, NOW_MS).change_sets.is_empty(), "once");
+    let (mut eu, victim) = over_limit_after_network_partition();
+    eu.write(eu.principal().evict_excess_sessions(2, NOW_MS));
+    assert_eq!(eu.principal().end_cause(&key(1), &victim, 0, NOW_MS), by_max);
+    assert!(eu.principal().evict_excess_sessions(2, NOW_MS).change_sets.is_empty(), "once");
 
-    let (mut eu, victim) = after_a_cut();
-    eu.write(eu.principal().end(&key(1), "lost_phone", 2, NOW_MS));
-    let by_name = Some(Ended::ByName { reason: "lost_phone".into() });
-    assert_eq!(eu.principal().ended(&key(1), &victim, 2, NOW_MS), by_name, "the reason given");
+    let (mut eu, victim) = over_limit_after_network_partition();
+    eu.write(eu.principal().end_session(&key(1), "lost_phone", 2, NOW_MS));
+    let by_name = Some(SessionEndCause::ByName { reason: "lost_phone".into() });
+    assert_eq!(eu.principal().end_cause(&key(1), &victim, 2, NOW_MS), by_name, "the reason given");
 }
 
 #[test]
-fn what_is_over_makes_room_before_the_oldest_does() {
+fn evicts_inactive_sessions_before_the_oldest_one() {
     let mut eu = Replica::new(1);
     let auths: Vec<AuthBlock> = (1..3).map(|number| eu.log_in(number, number.into(), 2)).collect();
-    eu.write(eu.principal().login(&entry(3, 3), 2, &[key(2)], NOW_MS));
-    assert_eq!(eu.listed(), [key(3), key(1)]);
-    let ended = |number, auth| eu.principal().ended(&key(number), auth, 2, NOW_MS);
+    eu.write(eu.principal().record_login(&entry(3, 3), 2, &[key(2)], NOW_MS));
+    assert_eq!(eu.listed_keys(), [key(3), key(1)]);
+    let ended = |number, auth| eu.principal().end_cause(&key(number), auth, 2, NOW_MS);
     assert_eq!(ended(1, &auths[0]), None);
     assert!(ended(2, &auths[1]).is_some(), "it was used elsewhere, perhaps: one of them has to end");
 }
 
 #[test]
-fn who_is_logged_out_everywhere_takes_no_place() {
-    let (mut eu, mut us) = (Replica::new(1), Replica::new(2));
+fn globally_logged_out_sessions_do_not_count_toward_the_limit() {
+    let mut eu = Replica::new(1);
+    let mut us = Replica::new(2);
     let kept = eu.log_in(1, 1, 2);
     eu.log_in(2, 2, 2);
-    us.take(&eu);
+    us.merge_from(&eu);
     let again = us.log_in(2, 4, 2);
     eu.log_out_everywhere(1, Some(1));
-    assert_eq!(eu.listed(), [key(1)]);
+    assert_eq!(eu.listed_keys(), [key(1)]);
     eu.log_in(3, 3, 2);
-    assert_eq!(eu.principal().ended(&key(1), &kept, 2, NOW_MS), None, "the limit is not reached");
-    us.take(&eu);
-    assert_eq!(us.listed(), [key(2), key(3), key(1)], "a login at the same time elsewhere stays listed");
-    assert_eq!(us.ended(2, &again), Some(Ended::Everywhere));
+    assert_eq!(eu.principal().end_cause(&key(1), &kept, 2, NOW_MS), None, "the limit is not reached");
+    us.merge_from(&eu);
+    assert_eq!(us.listed_keys(), [key(2), key(3), key(1)], "a login at the same time elsewhere stays listed");
+    assert_eq!(us.end_cause(2, &again), Some(SessionEndCause::Everywhere));
 }
 
 #[test]
-fn a_step_up_and_the_past_leave_no_line() {
+fn list_omits_entries_that_expired_or_were_replaced_by_a_step_up() {
     let mut eu = Replica::new(1);
     eu.log_in(1, 1, 0);
     eu.log_in(1, 5, 0);
-    assert_eq!(eu.principal().newest_first(NOW_MS).map(|entry| entry.login_ms).collect::<Vec<_>>(), [5]);
-    assert_eq!(eu.principal().newest_first(NOW_MS + 10).count(), 0);
+    assert_eq!(
+        eu.principal().sessions_newest_first(NOW_MS).map(|entry| entry.login_ms).collect::<Vec<_>>(),
+        [5]
+    );
+    assert_eq!(eu.principal().sessions_newest_first(NOW_MS + 10).count(), 0);
 }
 
 proptest! {
@@ -234,14 +251,14 @@ proptest! {
                 }
                 _ => {
                     let (other, known) = (replicas[from].clone(), seen[from].clone());
-                    replicas[at].take(&other);
+                    replicas[at].merge_from(&other);
                     seen[at].extend(known);
                 }
             }
         }
         for (replica, seen) in replicas.iter().zip(&seen) {
             for (number, auth, knew) in &logins {
-                let is_ended = replica.ended(*number, auth).is_some();
+                let is_ended = replica.end_cause(*number, auth).is_some();
                 prop_assert_eq!(is_ended, !seen.is_subset(knew), "session {} at {}", number, replica.replica);
             }
         }
@@ -249,20 +266,20 @@ proptest! {
 }
 
 #[test]
-fn a_record_without_ends_is_told_at_a_glance() {
+fn detects_ended_sessions_without_decoding_the_record() {
     let ends_any = |replica: &Replica| {
         let record = replica.record.as_ref().unwrap().encode();
-        epoch::ends_any(&record, &DecodeLimits::default()).unwrap()
+        epoch::ends_any_session(&record, &DecodeLimits::default()).unwrap()
     };
-    let mut here = Replica::new(1);
-    here.log_in(1, 10, 0);
-    here.log_in(2, 20, 0);
-    assert!(!ends_any(&here));
-    let mut by_name = here.clone();
-    by_name.write(by_name.principal().end(&key(1), "logout", 0, NOW_MS));
+    let mut local = Replica::new(1);
+    local.log_in(1, 10, 0);
+    local.log_in(2, 20, 0);
+    assert!(!ends_any(&local));
+    let mut by_name = local.clone();
+    by_name.write(by_name.principal().end_session(&key(1), "logout", 0, NOW_MS));
     assert!(ends_any(&by_name));
-    here.log_out_everywhere(1, None);
-    assert!(ends_any(&here));
+    local.log_out_everywhere(1, None);
+    assert!(ends_any(&local));
 }
 
 #[test]
@@ -271,7 +288,8 @@ fn logins_within_one_millisecond_keep_their_order() {
     for number in [9, 5, 7] {
         replica.log_in(number, replica.principal().next_login_ms(NOW_MS), 2);
     }
-    let listed: Vec<u8> = replica.principal().newest_first(NOW_MS).map(|entry| entry.key.0[0]).collect();
+    let listed: Vec<u8> =
+        replica.principal().sessions_newest_first(NOW_MS).map(|entry| entry.key.0[0]).collect();
     assert_eq!(listed, [7, 5]);
     assert_eq!(replica.principal().next_login_ms(NOW_MS + 3), NOW_MS + 3);
 }

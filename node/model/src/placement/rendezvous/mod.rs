@@ -16,7 +16,7 @@ use super::{Layout, LayoutNode, RegionReplicas};
 use crate::session::ReplicaId;
 
 /// The seed of the placement hash. Changing it changes every layout.
-const SEED: u64 = 0x736f_6a6f_7572_6e01;
+const HASH_SEED: u64 = 0x736f_6a6f_7572_6e01;
 
 /// The number of fractional bits in a fixed-point logarithm.
 const FRACTION_BITS: u32 = 32;
@@ -39,8 +39,9 @@ impl Layout {
         for node in nodes {
             regions.entry(&node.region).or_default().push(node);
         }
-        let sessions = (0..partition_count).map(|partition| place(partition, replicas_per_region, &regions));
-        let global = place(partition_count, u32::MAX, &regions);
+        let sessions =
+            (0..partition_count).map(|partition| place_partition(partition, replicas_per_region, &regions));
+        let global = place_partition(partition_count, u32::MAX, &regions);
         Self {
             version,
             partition_count,
@@ -51,32 +52,32 @@ impl Layout {
     }
 }
 
-fn place(
+fn place_partition(
     partition: u32,
     replicas_per_region: u32,
     regions: &BTreeMap<&str, Vec<&LayoutNode>>,
 ) -> RegionReplicas {
     let replicas_max = usize::try_from(replicas_per_region).unwrap_or(usize::MAX);
-    let place_in = |nodes: &[&LayoutNode]| {
+    let place_in_region = |nodes: &[&LayoutNode]| {
         let mut scored: Vec<(Score, &str)> =
-            nodes.iter().map(|node| (Score::of(partition, node), &*node.zone)).collect();
+            nodes.iter().map(|node| (Score::compute(partition, node), &*node.zone)).collect();
         scored.sort_by_key(|(score, _)| Reverse(*score));
         scored.dedup_by_key(|(score, _)| score.replica);
         // Pick zones round-robin: first the best node of each zone, then the second best of each, and so on.
         // A node without a zone counts as its own zone, so without zones the scores alone decide.
-        let mut taken: BTreeMap<&str, usize> = BTreeMap::new();
+        let mut last_turn_by_zone: BTreeMap<&str, usize> = BTreeMap::new();
         let with_turn = |(score, zone): (Score, _)| {
             if str::is_empty(zone) || crate::injected_bug!(ZonesAreIgnored) {
                 return (0, score.replica);
             }
-            (*taken.entry(zone).and_modify(|turn| *turn += 1).or_default(), score.replica)
+            (*last_turn_by_zone.entry(zone).and_modify(|turn| *turn += 1).or_default(), score.replica)
         };
         let mut turns: Vec<(usize, ReplicaId)> = scored.into_iter().map(with_turn).collect();
         // The sort is stable, so nodes with the same turn stay in score order.
         turns.sort_by_key(|(turn, _)| *turn);
         turns.into_iter().take(replicas_max).map(|(_, replica)| replica).collect()
     };
-    regions.iter().map(|(region, nodes)| ((*region).to_owned(), place_in(nodes))).collect()
+    regions.iter().map(|(region, nodes)| ((*region).to_owned(), place_in_region(nodes))).collect()
 }
 
 /// A node's rendezvous score for a partition. It is stored as the fraction `weight / distance`, so that
@@ -90,11 +91,11 @@ struct Score {
 }
 
 impl Score {
-    fn of(partition: u32, node: &LayoutNode) -> Self {
+    fn compute(partition: u32, node: &LayoutNode) -> Self {
         let mut input = [0; 6];
         input[..4].copy_from_slice(&partition.to_be_bytes());
         input[4..].copy_from_slice(&node.replica.0.to_be_bytes());
-        let hash = xxh3_64_with_seed(&input, SEED);
+        let hash = xxh3_64_with_seed(&input, HASH_SEED);
         Self { weight: u64::from(node.weight.max(1)), distance: minus_log2(hash), replica: node.replica }
     }
 }
@@ -102,9 +103,9 @@ impl Score {
 impl Ord for Score {
     fn cmp(&self, other: &Self) -> Ordering {
         // Cross-multiply to compare the fractions without rounding.
-        let own = u128::from(self.weight) * u128::from(other.distance);
-        let others = u128::from(other.weight) * u128::from(self.distance);
-        own.cmp(&others).then(self.replica.cmp(&other.replica))
+        let left = u128::from(self.weight) * u128::from(other.distance);
+        let right = u128::from(other.weight) * u128::from(self.distance);
+        left.cmp(&right).then(self.replica.cmp(&other.replica))
     }
 }
 

@@ -9,11 +9,11 @@ fn node(replica: u16, region: &str, weight: u32) -> LayoutNode {
     LayoutNode { replica: ReplicaId(replica), region: region.to_owned(), weight, zone: String::new() }
 }
 
-fn region_of(replicas: std::ops::Range<u16>, region: &str) -> Vec<LayoutNode> {
+fn nodes_in_region(replicas: std::ops::Range<u16>, region: &str) -> Vec<LayoutNode> {
     replicas.map(|replica| node(replica, region, 1)).collect()
 }
 
-fn load(layout: &Layout, region: &str) -> BTreeMap<ReplicaId, usize> {
+fn partitions_per_node(layout: &Layout, region: &str) -> BTreeMap<ReplicaId, usize> {
     let mut load = BTreeMap::new();
     for partition in layout.session_partitions() {
         for replica in &partition[region] {
@@ -24,7 +24,7 @@ fn load(layout: &Layout, region: &str) -> BTreeMap<ReplicaId, usize> {
 }
 
 #[test]
-fn the_logarithm_is_right() {
+fn fixed_point_logarithm_matches_floating_point() {
     for hash in [1, 2, 3, 1 << 20, u64::MAX / 3, u64::MAX / 2, u64::MAX - 5, 0x1234_5678_9abc_def0] {
         let exact = 64.0 - (hash as f64).log2();
         let ours = minus_log2(hash) as f64 / (1u64 << FRACTION_BITS) as f64;
@@ -34,18 +34,18 @@ fn the_logarithm_is_right() {
 
 /// Different releases must compute the same layout, so the expected result must never change.
 #[test]
-fn the_layout_is_pinned() {
-    let layout = Layout::compute(1, 4, 2, &region_of(1..6, "eu"));
+fn layout_is_stable_across_releases() {
+    let layout = Layout::compute(1, 4, 2, &nodes_in_region(1..6, "eu"));
     let placed: Vec<Vec<u16>> =
         layout.session_partitions().map(|p| p["eu"].iter().map(|replica| replica.0).collect()).collect();
-    assert_eq!(placed, PINNED);
+    assert_eq!(placed, EXPECTED_LAYOUT);
 }
 
-const PINNED: [[u16; 2]; 4] = [[1, 3], [5, 4], [5, 3], [1, 5]];
+const EXPECTED_LAYOUT: [[u16; 2]; 4] = [[1, 3], [5, 4], [5, 3], [1, 5]];
 
 #[test]
-fn equal_nodes_share_evenly() {
-    let load = load(&Layout::compute(1, 4096, 3, &region_of(1..9, "eu")), "eu");
+fn equal_weights_spread_partitions_evenly() {
+    let load = partitions_per_node(&Layout::compute(1, 4096, 3, &nodes_in_region(1..9, "eu")), "eu");
     let fair = 4096.0 * 3.0 / 8.0;
     for (replica, partitions) in load {
         let ratio = partitions as f64 / fair;
@@ -54,9 +54,9 @@ fn equal_nodes_share_evenly() {
 }
 
 #[test]
-fn a_first_choice_falls_by_weight() {
+fn first_replicas_are_distributed_by_weight() {
     let nodes = [node(1, "eu", 1), node(2, "eu", 2), node(3, "eu", 5)];
-    let load = load(&Layout::compute(1, 8192, 1, &nodes), "eu");
+    let load = partitions_per_node(&Layout::compute(1, 8192, 1, &nodes), "eu");
     for (replica, share) in [(1, 1.0), (2, 2.0), (3, 5.0)] {
         let ratio = load[&ReplicaId(replica)] as f64 / (8192.0 * share / 8.0);
         assert!((0.9..1.1).contains(&ratio), "replica {replica} has {ratio} of its share");
@@ -72,7 +72,7 @@ fn any_nodes() -> impl Strategy<Value = Vec<LayoutNode>> {
 
 proptest! {
     #[test]
-    fn each_region_has_its_distinct_replicas(nodes in any_nodes(), replicas in 1u32..6) {
+    fn each_partition_has_distinct_replicas_in_every_region(nodes in any_nodes(), replicas in 1u32..6) {
         let layout = Layout::compute(1, 64, replicas, &nodes);
         prop_assert_eq!(layout.partitions.len(), 65);
         for replicas in layout.read_replicas(Partition::global(64)).unwrap().values() {
@@ -98,7 +98,7 @@ proptest! {
     }
 
     #[test]
-    fn a_leaver_moves_only_what_it_held(nodes in any_nodes(), leaver in any::<prop::sample::Index>()) {
+    fn removing_a_node_moves_only_its_partitions(nodes in any_nodes(), leaver in any::<prop::sample::Index>()) {
         let gone = nodes[leaver.index(nodes.len())].replica;
         let rest: Vec<_> = nodes.iter().filter(|node| node.replica != gone).cloned().collect();
         let (before, after) = (Layout::compute(1, 64, 3, &nodes), Layout::compute(2, 64, 3, &rest));

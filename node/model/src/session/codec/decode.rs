@@ -5,91 +5,96 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::origins::Origins;
+use super::origins::OriginTable;
 use super::read::Reader;
-use super::{DecodeError, IDLE_TIMEOUT, Section, head};
+use super::{DecodeError, IDLE_TIMEOUT_ATTRIBUTE, Section, header};
 use crate::session::counter::{AMOUNT_MAX, Share};
-use crate::session::rotation::REPLACED_MAX;
+use crate::session::rotation::REPLACED_IDS_MAX;
 use crate::session::{
-    AuthBlock, AuthView, Body, Counter, Dot, Members, Name, Presence, Register, Replaced, Replay, Replays,
-    Revocation, Root, Rotation, SecretHash, Session, Stamp, Value, ValueKind, ValueView, VersionVector,
-    Write,
+    AuthBlock, AuthView, Body, Counter, Dot, Members, Name, Presence, Register, ReplacedId, Replay, Replays,
+    Revocation, Rotation, SecretHash, Session, SessionState, Stamp, Value, ValueKind, ValueView,
+    VersionVector, Write,
 };
 
-const ORDER: DecodeError = DecodeError::Malformed("entries out of order");
+const OUT_OF_ORDER_ERROR: DecodeError = DecodeError::Malformed("entries out of order");
 
 /// Reads a record's content item by item. Both full decoding and `SessionView` use it.
 #[derive(Clone)]
 pub(crate) struct Decoder<'a> {
     pub(crate) reader: Reader<'a>,
-    pub(crate) origins: Origins,
+    pub(crate) origins: OriginTable,
     pub(crate) created_ms: u64,
 }
 
-pub(super) fn session(record: &Bytes, items_max: usize) -> Result<Session, DecodeError> {
+pub(super) fn decode_session(record: &Bytes, items_max: usize) -> Result<Session, DecodeError> {
     let mut reader = Reader::new(record, items_max);
-    let (head, origins) = head::read(&mut reader)?;
+    let (head, origins) = header::read_header(&mut reader)?;
     let mut decoder = Decoder { reader, origins, created_ms: head.created.wall_ms() };
-    let root = if head.revoked { Root::Revoked(decoder.revocation()?) } else { Root::Live(decoder.body()?) };
+    let root = if head.revoked {
+        SessionState::Revoked(decoder.read_revocation()?)
+    } else {
+        SessionState::Live(decoder.read_body()?)
+    };
     decoder.finish()?;
-    if let Root::Live(body) = &root
+    if let SessionState::Live(body) = &root
         && body.lapsed.is_some()
         && !head.complete
     {
         return Err(DecodeError::Malformed("idle expiry marker in an incomplete record"));
     }
-    let birth = head.birth();
+    let birth = head.to_creation_metadata();
     Ok(Session { birth, complete: head.complete, root })
 }
 
 impl<'a> Decoder<'a> {
     /// Checks that the whole record was read, and that every origin in its table was used.
     pub(crate) fn finish(&self) -> Result<(), DecodeError> {
-        self.origins.finish()?;
+        self.origins.check_all_referenced()?;
         self.reader.finish()
     }
 
-    pub(crate) fn revocation(&mut self) -> Result<Revocation, DecodeError> {
-        let (stamp, seq) = (self.stamp()?, self.seq()?);
-        Ok(Revocation { stamp, seq, reason: Arc::from(self.reader.str()?) })
+    pub(crate) fn read_revocation(&mut self) -> Result<Revocation, DecodeError> {
+        let stamp = self.read_stamp()?;
+        let seq = self.read_seq()?;
+        Ok(Revocation { stamp, seq, reason: Arc::from(self.reader.read_prefixed_str()?) })
     }
 
-    fn stamp(&mut self) -> Result<Stamp, DecodeError> {
-        let hlc = self.reader.hlc(self.created_ms)?;
-        let index = self.reader.varint()?;
-        Ok(Stamp { hlc, origin: self.origins.get(index)? })
+    fn read_stamp(&mut self) -> Result<Stamp, DecodeError> {
+        let hlc = self.reader.read_hlc(self.created_ms)?;
+        let index = self.reader.read_varint()?;
+        Ok(Stamp { hlc, origin: self.origins.resolve_index(index)? })
     }
 
-    pub(crate) fn lapse(&mut self, sections: u8) -> Result<Option<Stamp>, DecodeError> {
-        if Section::Lapse.is_in(sections) { self.stamp().map(Some) } else { Ok(None) }
+    pub(crate) fn read_lapse(&mut self, sections: u8) -> Result<Option<Stamp>, DecodeError> {
+        if Section::Lapse.is_in(sections) { self.read_stamp().map(Some) } else { Ok(None) }
     }
 
-    fn body(&mut self) -> Result<Body, DecodeError> {
-        let sections = Section::read(&mut self.reader)?;
-        let mut body = Body { last_seen_ms: self.last_seen_ms(sections)?, ..Body::default() };
-        body.lapsed = self.lapse(sections)?;
-        body.ids = self.ids(sections)?;
-        body.replays = self.replays(sections)?;
+    fn read_body(&mut self) -> Result<Body, DecodeError> {
+        let sections = Section::read_mask(&mut self.reader)?;
+        let mut body = Body { last_seen_ms: self.read_last_seen_ms(sections)?, ..Body::default() };
+        body.lapsed = self.read_lapse(sections)?;
+        body.ids = self.read_rotations(sections)?;
+        body.replays = self.read_replays(sections)?;
         if Section::Auth.is_in(sections) {
-            body.auth = self.register(Self::auth)?;
+            body.auth = self.read_register(Self::read_auth)?;
         }
         if Section::Attributes.is_in(sections) {
-            self.attributes(&mut body)?;
+            self.read_attributes(&mut body)?;
         }
         if Section::Counters.is_in(sections) {
-            body.counters = self.named(Self::counter)?;
+            body.counters = self.read_named_entries(Self::read_counter)?;
         }
         if Section::Sets.is_in(sections) {
-            body.sets = self.named(Self::members)?;
+            body.sets = self.read_named_entries(Self::read_members)?;
         }
         Ok(body)
     }
 
-    pub(crate) fn last_seen_ms(&mut self, sections: u8) -> Result<u64, DecodeError> {
+    pub(crate) fn read_last_seen_ms(&mut self, sections: u8) -> Result<u64, DecodeError> {
         if !Section::LastSeen.is_in(sections) {
             return Ok(0);
         }
-        let last_seen_ms = self.created_ms.wrapping_add(self.reader.varint()?);
+        let last_seen_ms = self.created_ms.wrapping_add(self.reader.read_varint()?);
         // Zero is encoded by omitting the section, so an explicit zero is not canonical.
         if last_seen_ms == 0 {
             return Err(DecodeError::Malformed("last-seen time is zero"));
@@ -97,57 +102,61 @@ impl<'a> Decoder<'a> {
         Ok(last_seen_ms)
     }
 
-    pub(crate) fn ids(&mut self, sections: u8) -> Result<Register<Rotation>, DecodeError> {
-        if Section::Ids.is_in(sections) { self.register(Self::rotation) } else { Ok(Register::default()) }
+    pub(crate) fn read_rotations(&mut self, sections: u8) -> Result<Register<Rotation>, DecodeError> {
+        if Section::Rotations.is_in(sections) {
+            self.read_register(Self::read_rotation)
+        } else {
+            Ok(Register::default())
+        }
     }
 
-    fn rotation(&mut self) -> Result<Option<Rotation>, DecodeError> {
-        if self.reader.varint()? != 1 {
+    fn read_rotation(&mut self) -> Result<Option<Rotation>, DecodeError> {
+        if self.reader.read_varint()? != 1 {
             return Err(DecodeError::Malformed("rotation entry without an ID"));
         }
-        let secret = SecretHash(self.reader.array()?);
-        let cut = match self.reader.varint()? {
+        let secret = SecretHash(self.reader.read_array()?);
+        let cut = match self.reader.read_varint()? {
             0 => None,
-            1 => Some(self.stamp()?),
+            1 => Some(self.read_stamp()?),
             _ => return Err(DecodeError::Malformed("unknown rotation type")),
         };
-        let grace_ends_ms = self.reader.varint()?;
-        let count = self.reader.usize()?;
-        if count > REPLACED_MAX {
+        let grace_ends_ms = self.reader.read_varint()?;
+        let count = self.reader.read_usize()?;
+        if count > REPLACED_IDS_MAX {
             let actual = count;
-            return Err(DecodeError::TooLarge { what: "replaced IDs", limit: REPLACED_MAX, actual });
+            return Err(DecodeError::TooLarge { what: "replaced IDs", limit: REPLACED_IDS_MAX, actual });
         }
         let mut replaced = Vec::with_capacity(count);
         for _ in 0..count {
-            self.reader.item()?;
-            let secret = SecretHash(self.reader.array()?);
-            replaced.push(Replaced { secret, accepted_until_ms: self.reader.varint()? });
+            self.reader.count_item()?;
+            let secret = SecretHash(self.reader.read_array()?);
+            replaced.push(ReplacedId { secret, accepted_until_ms: self.reader.read_varint()? });
         }
         Ok(Some(Rotation { secret, cut, grace_ends_ms, replaced }))
     }
 
-    pub(crate) fn replays(&mut self, sections: u8) -> Result<Replays, DecodeError> {
+    pub(crate) fn read_replays(&mut self, sections: u8) -> Result<Replays, DecodeError> {
         if !Section::Replays.is_in(sections) {
             return Ok(Replays::default());
         }
         let mut marks = Vec::new();
-        for _ in 0..self.reader.varint()? {
-            self.reader.item()?;
-            let index = self.reader.varint()?;
-            let dot = Dot { origin: self.origins.get(index)?, seq: self.seq()? };
-            marks.push(Replay { hlc: self.reader.hlc(self.created_ms)?, dot });
+        for _ in 0..self.reader.read_varint()? {
+            self.reader.count_item()?;
+            let index = self.reader.read_varint()?;
+            let dot = Dot { origin: self.origins.resolve_index(index)?, seq: self.read_seq()? };
+            marks.push(Replay { hlc: self.reader.read_hlc(self.created_ms)?, dot });
         }
-        Replays::from_marks(marks).ok_or(ORDER)
+        Replays::from_marks(marks).ok_or(OUT_OF_ORDER_ERROR)
     }
 
-    fn attributes(&mut self, body: &mut Body) -> Result<(), DecodeError> {
+    fn read_attributes(&mut self, body: &mut Body) -> Result<(), DecodeError> {
         let mut items: Vec<(Name, Register<Value>)> = Vec::new();
-        let mut names = Names::default();
+        let mut names = NameReader::default();
         while let Some(name) = names.next(&mut self.reader)? {
-            if name == IDLE_TIMEOUT {
-                body.idle_timeout_ms = self.register(Self::duration_ms)?;
+            if name == IDLE_TIMEOUT_ATTRIBUTE {
+                body.idle_timeout_ms = self.read_register(Self::read_duration_ms)?;
             } else {
-                items.push((Arc::from(name), self.register(Self::value)?));
+                items.push((Arc::from(name), self.read_register(Self::read_value)?));
             }
         }
         // The items are sorted, so collecting them builds the map in one pass.
@@ -155,8 +164,8 @@ impl<'a> Decoder<'a> {
         Ok(())
     }
 
-    fn duration_ms(&mut self) -> Result<Option<u64>, DecodeError> {
-        let Some(ValueView { kind, bytes, .. }) = self.value_view()? else { return Ok(None) };
+    fn read_duration_ms(&mut self) -> Result<Option<u64>, DecodeError> {
+        let Some(ValueView { kind, bytes, .. }) = self.read_value_view()? else { return Ok(None) };
         match <[u8; 8]>::try_from(bytes) {
             Ok(bytes) if kind == ValueKind::Data => Ok(Some(u64::from_be_bytes(bytes))),
             _ => Err(DecodeError::Malformed("idle timeout is not a duration")),
@@ -165,8 +174,10 @@ impl<'a> Decoder<'a> {
 
     /// Returns the register of the changed idle timeout, without advancing. The decoder must be at the start
     /// of the login section.
-    pub(crate) fn idle_timeout_ms(&mut self, sections: u8) -> Result<Register<u64>, DecodeError> {
-        Ok(self.ahead_at_idle_timeout(sections, |it| it.register(Self::duration_ms))?.unwrap_or_default())
+    pub(crate) fn peek_idle_timeout_ms(&mut self, sections: u8) -> Result<Register<u64>, DecodeError> {
+        Ok(self
+            .peek_idle_timeout_with(sections, |it| it.read_register(Self::read_duration_ms))?
+            .unwrap_or_default())
     }
 
     /// Calls `read` on the changed idle timeout if the record has one, and then restores the position.
@@ -174,7 +185,7 @@ impl<'a> Decoder<'a> {
     /// The decoder must be at the start of the login section. The idle timeout is the first attribute, so
     /// only the login has to be skipped.
     #[inline(always)]
-    pub(crate) fn ahead_at_idle_timeout<T>(
+    pub(crate) fn peek_idle_timeout_with<T>(
         &mut self,
         sections: u8,
         read: impl FnOnce(&mut Self) -> Result<T, DecodeError>,
@@ -182,22 +193,22 @@ impl<'a> Decoder<'a> {
         if !Section::Attributes.is_in(sections) {
             return Ok(None);
         }
-        let here = self.reader.clone();
+        let saved_reader = self.reader.clone();
         if Section::Auth.is_in(sections) {
             self.skip_auth()?;
         }
-        let is_changed = self.reader.raw_name()?.0 == IDLE_TIMEOUT.as_bytes();
+        let is_changed = self.reader.read_raw_name()?.0 == IDLE_TIMEOUT_ATTRIBUTE.as_bytes();
         let changed = if is_changed { Some(read(self)?) } else { None };
-        self.reader = here;
+        self.reader = saved_reader;
         Ok(changed)
     }
 
-    fn named<T>(
+    fn read_named_entries<T>(
         &mut self,
         read: impl Fn(&mut Self) -> Result<T, DecodeError>,
     ) -> Result<BTreeMap<Name, T>, DecodeError> {
         let mut items: Vec<(Name, T)> = Vec::new();
-        let mut names = Names::default();
+        let mut names = NameReader::default();
         while let Some(name) = names.next(&mut self.reader)? {
             items.push((Arc::from(name), read(self)?));
         }
@@ -205,67 +216,67 @@ impl<'a> Decoder<'a> {
         Ok(items.into_iter().collect())
     }
 
-    pub(crate) fn register<T>(
+    pub(crate) fn read_register<T>(
         &mut self,
         value: impl Fn(&mut Self) -> Result<Option<T>, DecodeError>,
     ) -> Result<Register<T>, DecodeError> {
         let mut writes = Vec::with_capacity(1);
         loop {
-            let (dot, flags) = self.write_dot()?;
-            let seen = if flags & 2 == 0 { VersionVector::new() } else { self.seen(dot)? };
-            let hlc = self.reader.hlc(self.created_ms)?;
+            let (dot, flags) = self.read_dot_and_flags()?;
+            let seen = if flags & 2 == 0 { VersionVector::new() } else { self.read_causal_context(dot)? };
+            let hlc = self.reader.read_hlc(self.created_ms)?;
             writes.push(Write { dot, hlc, seen, value: value(self)? });
             if flags & 1 == 0 {
                 break;
             }
         }
-        Register::from_writes(writes).ok_or(ORDER)
+        Register::from_writes(writes).ok_or(OUT_OF_ORDER_ERROR)
     }
 
     /// Reads the dot and flags of a register write. Bit 1 of the flags means that a causal context follows,
     /// and bit 0 means that another write follows.
     #[inline(always)]
-    pub(crate) fn write_dot(&mut self) -> Result<(Dot, u64), DecodeError> {
-        self.reader.item()?;
-        let head = self.reader.varint()?;
-        let origin = self.origins.get(head >> 2)?;
-        Ok((Dot { origin, seq: self.seq()? }, head & 3))
+    pub(crate) fn read_dot_and_flags(&mut self) -> Result<(Dot, u64), DecodeError> {
+        self.reader.count_item()?;
+        let head = self.reader.read_varint()?;
+        let origin = self.origins.resolve_index(head >> 2)?;
+        Ok((Dot { origin, seq: self.read_seq()? }, head & 3))
     }
 
-    fn seq(&mut self) -> Result<u64, DecodeError> {
-        match self.reader.varint()? {
+    fn read_seq(&mut self) -> Result<u64, DecodeError> {
+        match self.reader.read_varint()? {
             0 => Err(DecodeError::Malformed("write sequence number is zero")),
             seq => Ok(seq),
         }
     }
 
-    fn seen(&mut self, dot: Dot) -> Result<VersionVector, DecodeError> {
-        let seen = self.vector()?;
+    fn read_causal_context(&mut self, dot: Dot) -> Result<VersionVector, DecodeError> {
+        let seen = self.read_version_vector()?;
         if seen.dots.is_empty() || seen.dots.contains_key(&dot.origin) {
             return Err(DecodeError::Malformed("causal context is empty or includes its own origin"));
         }
         Ok(seen)
     }
 
-    fn vector(&mut self) -> Result<VersionVector, DecodeError> {
+    fn read_version_vector(&mut self) -> Result<VersionVector, DecodeError> {
         let mut vector = VersionVector::new();
-        for _ in 0..self.reader.varint()? {
-            self.reader.item()?;
-            let index = self.reader.varint()?;
-            let origin = self.origins.get(index)?;
-            ascending(vector.dots.last_key_value().map(|(last, _)| last), &origin)?;
-            vector.dots.insert(origin, self.seq()?);
+        for _ in 0..self.reader.read_varint()? {
+            self.reader.count_item()?;
+            let index = self.reader.read_varint()?;
+            let origin = self.origins.resolve_index(index)?;
+            check_ascending(vector.dots.last_key_value().map(|(last, _)| last), &origin)?;
+            vector.dots.insert(origin, self.read_seq()?);
         }
         Ok(vector)
     }
 
-    pub(crate) fn value(&mut self) -> Result<Option<Value>, DecodeError> {
-        Ok(self.value_view()?.map(ValueView::shared))
+    pub(crate) fn read_value(&mut self) -> Result<Option<Value>, DecodeError> {
+        Ok(self.read_value_view()?.map(ValueView::to_shared_value))
     }
 
     #[inline(always)]
-    pub(crate) fn value_view(&mut self) -> Result<Option<ValueView<'a>>, DecodeError> {
-        let head = self.reader.usize()?;
+    pub(crate) fn read_value_view(&mut self) -> Result<Option<ValueView<'a>>, DecodeError> {
+        let head = self.reader.read_usize()?;
         let kind = match head & 3 {
             1 => ValueKind::Data,
             2 => ValueKind::Text,
@@ -273,121 +284,121 @@ impl<'a> Decoder<'a> {
             _ if head == 0 => return Ok(None),
             _ => return Err(DecodeError::Malformed("unknown value type")),
         };
-        Ok(Some(ValueView { kind, bytes: self.reader.raw(head >> 2)?, record: self.reader.record() }))
+        Ok(Some(ValueView { kind, bytes: self.reader.read_raw(head >> 2)?, record: self.reader.record() }))
     }
 
-    pub(crate) fn auth(&mut self) -> Result<Option<AuthBlock>, DecodeError> {
-        Ok(self.auth_view()?.map(AuthBlock::from))
+    pub(crate) fn read_auth(&mut self) -> Result<Option<AuthBlock>, DecodeError> {
+        Ok(self.read_auth_view()?.map(AuthBlock::from))
     }
 
-    pub(crate) fn auth_view(&mut self) -> Result<Option<AuthView<'a>>, DecodeError> {
+    pub(crate) fn read_auth_view(&mut self) -> Result<Option<AuthView<'a>>, DecodeError> {
         // The level is stored plus one, so that 0 can mean a removed login.
-        let Some(level) = self.reader.varint()?.checked_sub(1) else { return Ok(None) };
+        let Some(level) = self.reader.read_varint()?.checked_sub(1) else { return Ok(None) };
         let level = u32::try_from(level)
             .map_err(|_| DecodeError::Malformed("authentication level exceeds 32 bits"))?;
         Ok(Some(AuthView {
             level,
-            principal: self.reader.str()?,
-            auth_time_ms: self.created_ms.wrapping_add(unzigzag(self.reader.varint()?)),
-            methods: self.texts()?,
-            roles: self.texts()?,
-            csrf_secret: self.reader.slice()?,
-            epoch_seen: self.vector()?,
+            principal: self.reader.read_prefixed_str()?,
+            auth_time_ms: self.created_ms.wrapping_add(zigzag_decode(self.reader.read_varint()?)),
+            methods: self.read_strings()?,
+            roles: self.read_strings()?,
+            csrf_secret: self.reader.read_prefixed_slice()?,
+            epoch_seen: self.read_version_vector()?,
         }))
     }
 
-    fn texts(&mut self) -> Result<Vec<&'a str>, DecodeError> {
+    fn read_strings(&mut self) -> Result<Vec<&'a str>, DecodeError> {
         let mut texts = Vec::new();
-        for _ in 0..self.reader.varint()? {
-            self.reader.item()?;
-            texts.push(self.reader.str()?);
+        for _ in 0..self.reader.read_varint()? {
+            self.reader.count_item()?;
+            texts.push(self.reader.read_prefixed_str()?);
         }
         Ok(texts)
     }
 
-    pub(super) fn counter(&mut self) -> Result<Counter, DecodeError> {
+    pub(super) fn read_counter(&mut self) -> Result<Counter, DecodeError> {
         let mut counter = Counter::default();
-        self.shares(|share| counter.insert(share))?;
+        self.for_each_share(|share| counter.insert_share(share))?;
         Ok(counter)
     }
 
-    pub(crate) fn shares(&mut self, mut found: impl FnMut(Share)) -> Result<(), DecodeError> {
+    pub(crate) fn for_each_share(&mut self, mut visit: impl FnMut(Share)) -> Result<(), DecodeError> {
         let mut last = None;
-        for _ in 0..self.reader.varint()? {
-            self.reader.item()?;
-            let head = self.reader.varint()?;
-            let origin = self.origins.get(head >> 2)?;
-            ascending(last.as_ref(), &origin)?;
+        for _ in 0..self.reader.read_varint()? {
+            self.reader.count_item()?;
+            let head = self.reader.read_varint()?;
+            let origin = self.origins.resolve_index(head >> 2)?;
+            check_ascending(last.as_ref(), &origin)?;
             last = Some(origin);
-            let added = self.amount(head & 2 != 0)?;
-            let subtracted = self.amount(head & 1 != 0)?;
+            let added = self.read_amount(head & 2 != 0)?;
+            let subtracted = self.read_amount(head & 1 != 0)?;
             if added == 0 && subtracted == 0 {
                 return Err(DecodeError::Malformed("empty counter share"));
             }
-            found(Share { origin, added, subtracted });
+            visit(Share { origin, added, subtracted });
         }
         Ok(())
     }
 
-    fn amount(&mut self, is_there: bool) -> Result<u64, DecodeError> {
-        if !is_there {
+    fn read_amount(&mut self, is_present: bool) -> Result<u64, DecodeError> {
+        if !is_present {
             return Ok(0);
         }
-        match self.reader.varint()? {
+        match self.reader.read_varint()? {
             amount @ 1..=AMOUNT_MAX => Ok(amount),
             _ => Err(DecodeError::Malformed("counter amount out of range")),
         }
     }
 
-    pub(super) fn members(&mut self) -> Result<Members, DecodeError> {
+    pub(super) fn read_members(&mut self) -> Result<Members, DecodeError> {
         let mut members = Members::new();
-        self.each_member(|decoder, member| {
+        self.for_each_member(|decoder, member| {
             let mut presence = Presence::default();
-            decoder.additions(|dot, in_force| presence.insert(dot, in_force))?;
+            decoder.for_each_addition(|dot, is_active| presence.record_addition(dot, is_active))?;
             members.insert(member, presence);
             Ok(())
         })?;
         Ok(members)
     }
 
-    pub(crate) fn each_member(
+    pub(crate) fn for_each_member(
         &mut self,
-        mut found: impl FnMut(&mut Self, Bytes) -> Result<(), DecodeError>,
+        mut visit: impl FnMut(&mut Self, Bytes) -> Result<(), DecodeError>,
     ) -> Result<(), DecodeError> {
         let mut last = None;
-        for _ in 0..self.reader.varint()? {
-            self.reader.item()?;
-            let member = self.reader.bytes()?;
-            ascending(last.as_ref(), &member)?;
+        for _ in 0..self.reader.read_varint()? {
+            self.reader.count_item()?;
+            let member = self.reader.read_prefixed_bytes()?;
+            check_ascending(last.as_ref(), &member)?;
             last = Some(member.clone());
-            found(self, member)?;
+            visit(self, member)?;
         }
         Ok(())
     }
 
     /// Reads the additions of one set member. Calls `visit` with each addition's dot, and with `true` unless
     /// the addition was removed.
-    pub(crate) fn additions(&mut self, mut found: impl FnMut(Dot, bool)) -> Result<(), DecodeError> {
+    pub(crate) fn for_each_addition(&mut self, mut visit: impl FnMut(Dot, bool)) -> Result<(), DecodeError> {
         let mut last = None;
-        for _ in 0..self.reader.varint()? {
-            self.reader.item()?;
-            let head = self.reader.varint()?;
-            let origin = self.origins.get(head >> 1)?;
-            ascending(last.as_ref(), &origin)?;
+        for _ in 0..self.reader.read_varint()? {
+            self.reader.count_item()?;
+            let head = self.reader.read_varint()?;
+            let origin = self.origins.resolve_index(head >> 1)?;
+            check_ascending(last.as_ref(), &origin)?;
             last = Some(origin);
-            found(Dot { origin, seq: self.seq()? }, head & 1 == 1);
+            visit(Dot { origin, seq: self.read_seq()? }, head & 1 == 1);
         }
         Ok(())
     }
 
     /// Reads a register write up to its value. Returns its timestamp, and whether another write follows.
     #[inline(always)]
-    pub(crate) fn write_stamp(&mut self) -> Result<(Stamp, bool), DecodeError> {
-        let (dot, flags) = self.write_dot()?;
+    pub(crate) fn read_stamp_before_value(&mut self) -> Result<(Stamp, bool), DecodeError> {
+        let (dot, flags) = self.read_dot_and_flags()?;
         if flags & 2 != 0 {
-            self.skip_vector()?;
+            self.skip_version_vector()?;
         }
-        Ok((Stamp { hlc: self.reader.hlc(self.created_ms)?, origin: dot.origin }, flags & 1 == 1))
+        Ok((Stamp { hlc: self.reader.read_hlc(self.created_ms)?, origin: dot.origin }, flags & 1 == 1))
     }
 
     /// Skips a register write up to its value, and returns the same flags as [`Self::read_dot_and_flags`].
@@ -396,7 +407,7 @@ impl<'a> Decoder<'a> {
         let flags = self.reader.skip_varint()?;
         self.reader.skip_varint()?;
         if flags & 2 != 0 {
-            self.skip_vector()?;
+            self.skip_version_vector()?;
         }
         let has_counter = self.reader.skip_varint()? & 1 == 1;
         if has_counter {
@@ -419,11 +430,11 @@ impl<'a> Decoder<'a> {
 
     /// Skips a set, and returns its number of members, including removed ones.
     pub(crate) fn skip_members(&mut self) -> Result<usize, DecodeError> {
-        let members = self.reader.usize()?;
+        let members = self.reader.read_usize()?;
         for _ in 0..members {
-            self.reader.item()?;
-            self.reader.slice()?;
-            self.additions(|_, _| {})?;
+            self.reader.count_item()?;
+            self.reader.read_prefixed_slice()?;
+            self.for_each_addition(|_, _| {})?;
         }
         Ok(members)
     }
@@ -433,18 +444,18 @@ impl<'a> Decoder<'a> {
         loop {
             let flags = self.skip_to_value()?;
             // The level is stored plus one, so 0 means a removed login, which has no other fields.
-            if self.reader.varint()? != 0 {
+            if self.reader.read_varint()? != 0 {
                 // Skip the principal, the authentication time, the methods and roles, the CSRF secret and the
                 // revocation vector.
-                self.reader.slice()?;
-                self.reader.varint()?;
+                self.reader.read_prefixed_slice()?;
+                self.reader.read_varint()?;
                 for _ in 0..2 {
-                    for _ in 0..self.reader.varint()? {
-                        self.reader.slice()?;
+                    for _ in 0..self.reader.read_varint()? {
+                        self.reader.read_prefixed_slice()?;
                     }
                 }
-                self.reader.slice()?;
-                self.skip_vector()?;
+                self.reader.read_prefixed_slice()?;
+                self.skip_version_vector()?;
             }
             if flags & 1 == 0 {
                 return Ok(());
@@ -452,16 +463,16 @@ impl<'a> Decoder<'a> {
         }
     }
 
-    fn skip_vector(&mut self) -> Result<(), DecodeError> {
-        self.each_dot(|_| {})
+    fn skip_version_vector(&mut self) -> Result<(), DecodeError> {
+        self.for_each_dot(|_| {})
     }
 
     /// Reads a version vector, and calls `visit` for each of its entries.
-    pub(super) fn each_dot(&mut self, mut found: impl FnMut(Dot)) -> Result<(), DecodeError> {
-        for _ in 0..self.reader.varint()? {
-            self.reader.item()?;
-            let index = self.reader.varint()?;
-            found(Dot { origin: self.origins.get(index)?, seq: self.seq()? });
+    pub(super) fn for_each_dot(&mut self, mut visit: impl FnMut(Dot)) -> Result<(), DecodeError> {
+        for _ in 0..self.reader.read_varint()? {
+            self.reader.count_item()?;
+            let index = self.reader.read_varint()?;
+            visit(Dot { origin: self.origins.resolve_index(index)?, seq: self.read_seq()? });
         }
         Ok(())
     }
@@ -469,37 +480,37 @@ impl<'a> Decoder<'a> {
 
 /// Returns whether an encoded name equals `name`. Names are short and usually differ, so an inline loop is
 /// faster than calling `memcmp`.
-pub(crate) fn is_name(held: &[u8], name: &str) -> bool {
-    held.len() == name.len() && held.iter().rev().eq(name.as_bytes().iter().rev())
+pub(crate) fn name_equals(encoded: &[u8], name: &str) -> bool {
+    encoded.len() == name.len() && encoded.iter().rev().eq(name.as_bytes().iter().rev())
 }
 
 /// Reads the entry names of one section, and checks that they are strictly ascending.
 #[derive(Debug, Default)]
-pub(crate) struct Names<'a> {
-    last: Option<&'a str>,
-    ended: bool,
+pub(crate) struct NameReader<'a> {
+    previous_name: Option<&'a str>,
+    is_finished: bool,
 }
 
-impl<'a> Names<'a> {
+impl<'a> NameReader<'a> {
     pub(crate) fn next(&mut self, reader: &mut Reader<'a>) -> Result<Option<&'a str>, DecodeError> {
-        if self.ended {
+        if self.is_finished {
             return Ok(None);
         }
-        reader.item()?;
-        let (name, more) = reader.name()?;
-        if self.last.is_some_and(|last| last.bytes().ge(name.bytes())) {
-            return Err(ORDER);
+        reader.count_item()?;
+        let (name, more) = reader.read_name()?;
+        if self.previous_name.is_some_and(|last| last.bytes().ge(name.bytes())) {
+            return Err(OUT_OF_ORDER_ERROR);
         }
-        self.last = Some(name);
-        self.ended = !more;
+        self.previous_name = Some(name);
+        self.is_finished = !more;
         Ok(Some(name))
     }
 }
 
-fn ascending<K: Ord>(last: Option<&K>, next: &K) -> Result<(), DecodeError> {
-    if last >= Some(next) { Err(ORDER) } else { Ok(()) }
+fn check_ascending<K: Ord>(last: Option<&K>, next: &K) -> Result<(), DecodeError> {
+    if last >= Some(next) { Err(OUT_OF_ORDER_ERROR) } else { Ok(()) }
 }
 
-fn unzigzag(number: u64) -> u64 {
+fn zigzag_decode(number: u64) -> u64 {
     (number >> 1) ^ (number & 1).wrapping_neg()
 }

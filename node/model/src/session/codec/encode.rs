@@ -2,94 +2,100 @@
 
 use bytes::Bytes;
 
-use super::origins::Origins;
+use super::origins::OriginTable;
 use super::write::Writer;
-use super::{IDLE_TIMEOUT, Section, head};
+use super::{IDLE_TIMEOUT_ATTRIBUTE, Section, header};
 use crate::session::counter::Share;
 use crate::session::{
-    AuthBlock, Body, Counter, Dot, Members, Presence, Register, Replays, Root, Rotation, Session, Stamp,
-    Value, ValueKind, VersionVector,
+    AuthBlock, Body, Counter, Dot, Members, Presence, Register, Replays, Rotation, Session, SessionState,
+    Stamp, Value, ValueKind, VersionVector,
 };
 
 /// Writes a record's content item by item, for a whole session or for only its changed entries.
 pub(super) struct Encoder {
-    pub(super) out: Writer,
-    pub(super) origins: Origins,
+    pub(super) writer: Writer,
+    pub(super) origins: OriginTable,
     pub(super) created_ms: u64,
 }
 
-pub(super) fn session(session: &Session) -> Bytes {
-    let origins = Origins::of(session);
-    let mut out = Writer::new(256);
-    head::write(&mut out, &head::Head::of(session), &origins);
-    let mut encoder = Encoder { out, origins, created_ms: session.birth.created.wall_ms() };
+pub(super) fn encode_session(session: &Session) -> Bytes {
+    let origins = OriginTable::from_session(session);
+    let mut writer = Writer::new(256);
+    header::write_header(&mut writer, &header::RecordHeader::from_session(session), &origins);
+    let mut encoder = Encoder { writer, origins, created_ms: session.birth.created.wall_ms() };
     match &session.root {
-        Root::Live(body) => encoder.body(body),
-        Root::Revoked(revocation) => {
-            encoder.stamp(revocation.stamp);
-            encoder.out.varint(revocation.seq);
-            encoder.out.bytes(revocation.reason.as_bytes());
+        SessionState::Live(body) => encoder.write_body(body),
+        SessionState::Revoked(revocation) => {
+            encoder.write_stamp(revocation.stamp);
+            encoder.writer.write_varint(revocation.seq);
+            encoder.writer.write_prefixed_bytes(revocation.reason.as_bytes());
         }
     }
-    encoder.out.finish()
+    encoder.writer.finish()
 }
 
 impl Encoder {
-    fn body(&mut self, body: &Body) {
+    fn write_body(&mut self, body: &Body) {
         let attributes: Vec<_> =
             body.attributes.iter().filter(|(_, register)| !register.is_empty()).collect();
-        let sections = Section::LastSeen.bit_if(body.last_seen_ms != 0)
-            | Section::Lapse.bit_if(body.lapsed.is_some())
-            | Section::Ids.bit_if(!body.ids.is_empty())
-            | Section::Replays.bit_if(!body.replays.is_empty())
-            | Section::Auth.bit_if(!body.auth.is_empty())
-            | Section::Attributes.bit_if(!attributes.is_empty() || !body.idle_timeout_ms.is_empty())
-            | Section::Counters.bit_if(!body.counters.is_empty())
-            | Section::Sets.bit_if(!body.sets.is_empty());
-        self.out.byte(sections);
+        let sections = Section::LastSeen.bit_if_present(body.last_seen_ms != 0)
+            | Section::Lapse.bit_if_present(body.lapsed.is_some())
+            | Section::Rotations.bit_if_present(!body.ids.is_empty())
+            | Section::Replays.bit_if_present(!body.replays.is_empty())
+            | Section::Auth.bit_if_present(!body.auth.is_empty())
+            | Section::Attributes.bit_if_present(!attributes.is_empty() || !body.idle_timeout_ms.is_empty())
+            | Section::Counters.bit_if_present(!body.counters.is_empty())
+            | Section::Sets.bit_if_present(!body.sets.is_empty());
+        self.writer.write_byte(sections);
         if body.last_seen_ms != 0 {
-            self.out.varint(body.last_seen_ms.wrapping_sub(self.created_ms));
+            self.writer.write_varint(body.last_seen_ms.wrapping_sub(self.created_ms));
         }
         if let Some(lapsed) = body.lapsed {
-            self.stamp(lapsed);
+            self.write_stamp(lapsed);
         }
-        self.register(&body.ids, Self::rotation);
-        self.replays(&body.replays);
-        self.register(&body.auth, Self::auth);
+        self.write_register(&body.ids, Self::write_rotation);
+        self.write_replays(&body.replays);
+        self.write_register(&body.auth, Self::write_auth);
         // The idle timeout is stored as the attribute with the empty name, which sorts before all others.
         if !body.idle_timeout_ms.is_empty() {
-            self.out.name(IDLE_TIMEOUT, !attributes.is_empty());
-            self.register(&body.idle_timeout_ms, Self::duration_ms);
+            self.writer.write_name(IDLE_TIMEOUT_ATTRIBUTE, !attributes.is_empty());
+            self.write_register(&body.idle_timeout_ms, Self::write_duration_ms);
         }
-        self.named(attributes.into_iter(), |encoder, register| encoder.register(register, Self::value));
-        self.named(body.counters.iter(), Self::counter);
-        self.named(body.sets.iter(), Self::members);
+        self.write_named_entries(attributes.into_iter(), |encoder, register| {
+            encoder.write_register(register, Self::write_value)
+        });
+        self.write_named_entries(body.counters.iter(), Self::write_counter);
+        self.write_named_entries(body.sets.iter(), Self::write_members);
     }
 
-    fn named<'b, T: 'b>(
+    fn write_named_entries<'b, T: 'b>(
         &mut self,
         items: impl ExactSizeIterator<Item = (&'b crate::session::Name, &'b T)>,
         write: impl Fn(&mut Self, &T),
     ) {
-        let mut left = items.len();
+        let mut remaining = items.len();
         for (name, item) in items {
-            left -= 1;
-            self.out.name(name, left > 0);
+            remaining -= 1;
+            self.writer.write_name(name, remaining > 0);
             write(self, item);
         }
     }
 
-    pub(super) fn register<T>(&mut self, register: &Register<T>, value: impl Fn(&mut Self, Option<&T>)) {
+    pub(super) fn write_register<T>(
+        &mut self,
+        register: &Register<T>,
+        value: impl Fn(&mut Self, Option<&T>),
+    ) {
         let writes = register.writes();
         for (i, write) in writes.iter().enumerate() {
-            self.write_head(write.dot, dots(&write.seen), write.hlc, i + 1 < writes.len());
+            self.write_causal_metadata(write.dot, vector_dots(&write.seen), write.hlc, i + 1 < writes.len());
             value(self, write.value.as_ref());
         }
     }
 
     /// Writes everything that precedes the value of a register write: its dot, flags, causal context and
     /// timestamp.
-    pub(super) fn write_head(
+    pub(super) fn write_causal_metadata(
         &mut self,
         dot: Dot,
         seen: impl ExactSizeIterator<Item = Dot>,
@@ -97,130 +103,132 @@ impl Encoder {
         has_more: bool,
     ) {
         let has_seen = seen.len() > 0;
-        self.out.varint(self.origins.index(dot.origin) << 2 | u64::from(has_seen) << 1 | u64::from(has_more));
-        self.out.varint(dot.seq);
+        self.writer.write_varint(
+            self.origins.index_of(dot.origin) << 2 | u64::from(has_seen) << 1 | u64::from(has_more),
+        );
+        self.writer.write_varint(dot.seq);
         if has_seen {
-            self.vector(seen);
+            self.write_version_vector(seen);
         }
-        self.out.hlc(hlc, self.created_ms);
+        self.writer.write_hlc(hlc, self.created_ms);
     }
 
-    fn stamp(&mut self, stamp: Stamp) {
-        self.out.hlc(stamp.hlc, self.created_ms);
-        self.out.varint(self.origins.index(stamp.origin));
+    fn write_stamp(&mut self, stamp: Stamp) {
+        self.writer.write_hlc(stamp.hlc, self.created_ms);
+        self.writer.write_varint(self.origins.index_of(stamp.origin));
     }
 
-    fn vector(&mut self, dots: impl ExactSizeIterator<Item = Dot>) {
-        self.out.varint(dots.len() as u64);
+    fn write_version_vector(&mut self, dots: impl ExactSizeIterator<Item = Dot>) {
+        self.writer.write_varint(dots.len() as u64);
         for Dot { origin, seq } in dots {
-            self.out.varint(self.origins.index(origin));
-            self.out.varint(seq);
+            self.writer.write_varint(self.origins.index_of(origin));
+            self.writer.write_varint(seq);
         }
     }
 
-    pub(super) fn value(&mut self, value: Option<&Value>) {
-        let Some(value) = value else { return self.out.varint(0) };
-        self.value_bytes(value.kind, &value.bytes);
+    pub(super) fn write_value(&mut self, value: Option<&Value>) {
+        let Some(value) = value else { return self.writer.write_varint(0) };
+        self.write_value_bytes(value.kind, &value.bytes);
     }
 
-    pub(super) fn value_bytes(&mut self, kind: ValueKind, bytes: &[u8]) {
+    pub(super) fn write_value_bytes(&mut self, kind: ValueKind, bytes: &[u8]) {
         let kind = match kind {
             ValueKind::Data => 1,
             ValueKind::Text => 2,
             ValueKind::Json => 3,
         };
-        self.out.varint((bytes.len() as u64) << 2 | kind);
-        self.out.raw(bytes);
+        self.writer.write_varint((bytes.len() as u64) << 2 | kind);
+        self.writer.write_raw(bytes);
     }
 
-    fn duration_ms(&mut self, duration_ms: Option<&u64>) {
+    fn write_duration_ms(&mut self, duration_ms: Option<&u64>) {
         let bytes = |duration_ms: &u64| Bytes::copy_from_slice(&duration_ms.to_be_bytes());
         let value = duration_ms.map(|it| Value { kind: ValueKind::Data, bytes: bytes(it) });
-        self.value(value.as_ref());
+        self.write_value(value.as_ref());
     }
 
-    fn rotation(&mut self, rotation: Option<&Rotation>) {
+    fn write_rotation(&mut self, rotation: Option<&Rotation>) {
         // An ID can be replaced but never removed, so the decoder rejects a 0 here.
-        let Some(rotation) = rotation else { return self.out.varint(0) };
-        self.out.varint(1);
-        self.out.raw(&rotation.secret.0);
-        self.out.varint(u64::from(rotation.cut.is_some()));
+        let Some(rotation) = rotation else { return self.writer.write_varint(0) };
+        self.writer.write_varint(1);
+        self.writer.write_raw(&rotation.secret.0);
+        self.writer.write_varint(u64::from(rotation.cut.is_some()));
         if let Some(cut) = rotation.cut {
-            self.stamp(cut);
+            self.write_stamp(cut);
         }
-        self.out.varint(rotation.grace_ends_ms);
-        self.out.varint(rotation.replaced.len() as u64);
+        self.writer.write_varint(rotation.grace_ends_ms);
+        self.writer.write_varint(rotation.replaced.len() as u64);
         for replaced in &rotation.replaced {
-            self.out.raw(&replaced.secret.0);
-            self.out.varint(replaced.accepted_until_ms);
+            self.writer.write_raw(&replaced.secret.0);
+            self.writer.write_varint(replaced.accepted_until_ms);
         }
     }
 
-    fn replays(&mut self, replays: &Replays) {
+    fn write_replays(&mut self, replays: &Replays) {
         if replays.is_empty() {
             return;
         }
-        self.out.varint(replays.marks().len() as u64);
+        self.writer.write_varint(replays.marks().len() as u64);
         for mark in replays.marks() {
-            self.out.varint(self.origins.index(mark.dot.origin));
-            self.out.varint(mark.dot.seq);
-            self.out.hlc(mark.hlc, self.created_ms);
+            self.writer.write_varint(self.origins.index_of(mark.dot.origin));
+            self.writer.write_varint(mark.dot.seq);
+            self.writer.write_hlc(mark.hlc, self.created_ms);
         }
     }
 
-    fn auth(&mut self, auth: Option<&AuthBlock>) {
-        let Some(auth) = auth else { return self.out.varint(0) };
+    fn write_auth(&mut self, auth: Option<&AuthBlock>) {
+        let Some(auth) = auth else { return self.writer.write_varint(0) };
         // Add one, so that 0 can mean a removed login.
-        self.out.varint(u64::from(auth.level) + 1);
-        self.out.bytes(auth.principal.as_bytes());
+        self.writer.write_varint(u64::from(auth.level) + 1);
+        self.writer.write_prefixed_bytes(auth.principal.as_bytes());
         // The authentication can precede the session's creation, so the offset is signed.
-        self.out.varint(zigzag(auth.auth_time_ms.wrapping_sub(self.created_ms)));
+        self.writer.write_varint(zigzag_encode(auth.auth_time_ms.wrapping_sub(self.created_ms)));
         for list in [&auth.methods, &auth.roles] {
-            self.out.varint(list.len() as u64);
-            list.iter().for_each(|text| self.out.bytes(text.as_bytes()));
+            self.writer.write_varint(list.len() as u64);
+            list.iter().for_each(|text| self.writer.write_prefixed_bytes(text.as_bytes()));
         }
-        self.out.bytes(&auth.csrf_secret);
-        self.vector(dots(&auth.epoch_seen));
+        self.writer.write_prefixed_bytes(&auth.csrf_secret);
+        self.write_version_vector(vector_dots(&auth.epoch_seen));
     }
 
-    pub(super) fn counter(&mut self, counter: &Counter) {
-        self.out.varint(counter.shares().len() as u64);
+    pub(super) fn write_counter(&mut self, counter: &Counter) {
+        self.writer.write_varint(counter.shares().len() as u64);
         for Share { origin, added, subtracted } in counter.shares() {
-            let sides = u64::from(added > 0) << 1 | u64::from(subtracted > 0);
-            self.out.varint(self.origins.index(origin) << 2 | sides);
+            let flags = u64::from(added > 0) << 1 | u64::from(subtracted > 0);
+            self.writer.write_varint(self.origins.index_of(origin) << 2 | flags);
             for amount in [added, subtracted].into_iter().filter(|&amount| amount > 0) {
-                self.out.varint(amount);
+                self.writer.write_varint(amount);
             }
         }
     }
 
-    pub(super) fn members(&mut self, members: &Members) {
-        self.out.varint(members.len() as u64);
+    pub(super) fn write_members(&mut self, members: &Members) {
+        self.writer.write_varint(members.len() as u64);
         for (member, presence) in members {
-            self.out.bytes(member);
-            self.presence(presence);
+            self.writer.write_prefixed_bytes(member);
+            self.write_presence(presence);
         }
     }
 
-    pub(super) fn presence(&mut self, presence: &Presence) {
-        let (additions, in_force) = presence.clocks();
-        self.out.varint(additions.dots.len() as u64);
+    pub(super) fn write_presence(&mut self, presence: &Presence) {
+        let (additions, active) = presence.addition_vectors();
+        self.writer.write_varint(additions.dots.len() as u64);
         for (&origin, &seq) in &additions.dots {
             // Only the latest addition from each origin can still be active, so one bit per origin is enough.
-            let present = u64::from(in_force.get(&origin) == seq);
-            self.out.varint(self.origins.index(origin) << 1 | present);
-            self.out.varint(seq);
+            let present = u64::from(active.get(&origin) == seq);
+            self.writer.write_varint(self.origins.index_of(origin) << 1 | present);
+            self.writer.write_varint(seq);
         }
     }
 }
 
-fn dots(vector: &VersionVector) -> impl ExactSizeIterator<Item = Dot> {
+fn vector_dots(vector: &VersionVector) -> impl ExactSizeIterator<Item = Dot> {
     vector.dots.iter().map(|(&origin, &seq)| Dot { origin, seq })
 }
 
 /// Applies zigzag encoding, which maps small positive and negative offsets to small unsigned numbers.
 #[allow(clippy::cast_possible_wrap, clippy::cast_sign_loss)]
-fn zigzag(number: u64) -> u64 {
+fn zigzag_encode(number: u64) -> u64 {
     let signed = number as i64;
     ((signed << 1) ^ (signed >> 63)) as u64
 }

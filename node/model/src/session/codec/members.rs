@@ -11,13 +11,13 @@ use super::encode::Encoder;
 use crate::session::{Members, Presence};
 
 /// The byte offsets of a set's members within a record.
-pub(super) struct MemberPlaces<'n> {
-    all: Range<usize>,
+pub(super) struct MemberOffsets<'n> {
+    set_range: Range<usize>,
     /// The number of members that were not selected.
-    pub(super) unread: usize,
+    pub(super) skipped_count: usize,
     /// The selected members with their byte ranges, in sorted order. An absent member has an empty range at
     /// its insertion point.
-    asked: Vec<(&'n [u8], Range<usize>)>,
+    selected: Vec<(&'n [u8], Range<usize>)>,
 }
 
 impl<'a> Decoder<'a> {
@@ -26,61 +26,69 @@ impl<'a> Decoder<'a> {
     /// `is_wanted` also receives each member's start offset, and `on_member_end` receives the end offset of
     /// each decoded member. Returns the decoded members, the number of skipped members, and the offset of the
     /// first member.
-    pub(super) fn members_where(
+    pub(super) fn read_filtered_members(
         &mut self,
         mut is_wanted: impl FnMut(&'a [u8], usize) -> bool,
-        mut read_until: impl FnMut(usize),
+        mut on_member_end: impl FnMut(usize),
         record: &Bytes,
     ) -> Result<(Members, usize, usize), DecodeError> {
-        let count = self.reader.usize()?;
-        let (mut members, first_at) = (Members::new(), self.reader.position());
+        let count = self.reader.read_usize()?;
+        let mut members = Members::new();
+        let first_offset = self.reader.position();
         for _ in 0..count {
-            self.reader.item()?;
+            self.reader.count_item()?;
             let start = self.reader.position();
-            let member = self.reader.slice()?;
+            let member = self.reader.read_prefixed_slice()?;
             if !is_wanted(member, start) {
                 self.skip_additions()?;
                 continue;
             }
             let mut presence = Presence::default();
-            self.additions(|dot, in_force| presence.insert(dot, in_force))?;
+            self.for_each_addition(|dot, is_active| presence.record_addition(dot, is_active))?;
             members.insert(record.slice_ref(member), presence);
-            read_until(self.reader.position());
+            on_member_end(self.reader.position());
         }
-        let unread = count - members.len();
-        Ok((members, unread, first_at))
+        let skipped_count = count - members.len();
+        Ok((members, skipped_count, first_offset))
     }
 
     /// Decodes the `wanted` members, which must be sorted, and returns them with their byte offsets.
-    pub(super) fn some_members<'n>(
+    pub(super) fn read_selected_members<'n>(
         &mut self,
         wanted: &[&'n [u8]],
         record: &Bytes,
-    ) -> Result<(Members, MemberPlaces<'n>), DecodeError> {
+    ) -> Result<(Members, MemberOffsets<'n>), DecodeError> {
         let mut wanted = wanted.iter().copied().peekable();
-        let (mut asked, mut ends) = (Vec::new(), Vec::new());
+        let mut selected = Vec::new();
+        let mut ends = Vec::new();
         let is_wanted = |member: &[u8], start| {
             // Both lists are sorted, so a wanted member that sorts before this one is absent, and would be
             // inserted here.
             while let Some(absent) = wanted.next_if(|wanted| *wanted < member) {
-                asked.push((absent, start, false));
+                selected.push((absent, start, false));
             }
-            wanted.next_if(|wanted| *wanted == member).map(|found| asked.push((found, start, true))).is_some()
+            wanted
+                .next_if(|wanted| *wanted == member)
+                .map(|found| selected.push((found, start, true)))
+                .is_some()
         };
-        let (members, unread, first_at) = self.members_where(is_wanted, |end| ends.push(end), record)?;
-        let (end, mut ends) = (self.reader.position(), ends.into_iter());
-        let place = |(member, start, is_found): (_, usize, bool)| {
+        let (members, skipped_count, first_offset) =
+            self.read_filtered_members(is_wanted, |end| ends.push(end), record)?;
+        let end = self.reader.position();
+        let mut ends = ends.into_iter();
+        let with_range = |(member, start, is_found): (_, usize, bool)| {
             (member, start..is_found.then(|| ends.next()).flatten().unwrap_or(start))
         };
-        let asked = asked.into_iter().map(place).chain(wanted.map(|absent| (absent, end..end))).collect();
-        Ok((members, MemberPlaces { all: first_at..end, unread, asked }))
+        let selected =
+            selected.into_iter().map(with_range).chain(wanted.map(|absent| (absent, end..end))).collect();
+        Ok((members, MemberOffsets { set_range: first_offset..end, skipped_count, selected }))
     }
 
     /// Skips a member's additions without validating them. The record was already validated when it was
     /// loaded into memory.
     #[inline(always)]
     fn skip_additions(&mut self) -> Result<(), DecodeError> {
-        for _ in 0..self.reader.varint()? {
+        for _ in 0..self.reader.read_varint()? {
             self.reader.skip_varint()?;
             self.reader.skip_varint()?;
         }
@@ -88,20 +96,20 @@ impl<'a> Decoder<'a> {
     }
 }
 
-impl MemberPlaces<'_> {
+impl MemberOffsets<'_> {
     /// Writes the whole set, encoding the selected `members` and copying all others from `record`.
     ///
     /// A removed member stays in the set as a tombstone, so no change ever deletes a member's bytes.
-    pub(super) fn replace(&self, record: &[u8], encoder: &mut Encoder, members: &Members) {
-        encoder.out.varint((self.unread + members.len()) as u64);
-        let mut copied = self.all.start;
-        for (member, place) in &self.asked {
+    pub(super) fn write_with_changes(&self, record: &[u8], encoder: &mut Encoder, members: &Members) {
+        encoder.writer.write_varint((self.skipped_count + members.len()) as u64);
+        let mut copied_until = self.set_range.start;
+        for (member, range) in &self.selected {
             let Some(presence) = members.get(*member) else { continue };
-            encoder.out.raw(&record[copied..place.start]);
-            encoder.out.bytes(member);
-            encoder.presence(presence);
-            copied = place.end;
+            encoder.writer.write_raw(&record[copied_until..range.start]);
+            encoder.writer.write_prefixed_bytes(member);
+            encoder.write_presence(presence);
+            copied_until = range.end;
         }
-        encoder.out.raw(&record[copied..self.all.end]);
+        encoder.writer.write_raw(&record[copied_until..self.set_range.end]);
     }
 }

@@ -27,7 +27,7 @@ mod decode;
 mod encode;
 mod error;
 pub mod excerpt;
-mod head;
+mod header;
 mod members;
 mod origins;
 pub mod patch;
@@ -39,17 +39,22 @@ mod write;
 
 use bytes::Bytes;
 
-pub(crate) use decode::{Decoder, Names, is_name};
+pub(crate) use decode::{Decoder, NameReader, name_equals};
 pub use error::DecodeError;
-pub use excerpt::Unread;
-pub use head::{Head, is_revocation, read as read_head};
+pub use excerpt::SkippedCounts;
+pub use header::{RecordHeader, is_revocation, read_header};
 pub(crate) use read::Reader;
-pub use shape::{Own, Shape, split};
+pub use shape::{FragmentShape, VariableFields, split_fragment};
+
+// Former names of the items above.
+#[allow(deprecated, reason = "released paths keep working")]
+#[doc(hidden)]
+pub use self::excerpt::Unread;
 
 use super::Session;
 
 /// The encoding version of records without a generation, which every release can read.
-const VERSION: u8 = 1;
+const VERSION_WITHOUT_GENERATION: u8 = 1;
 /// The encoding version of records with a generation, which requires data format 6.
 const VERSION_WITH_GENERATION: u8 = 2;
 
@@ -57,14 +62,14 @@ const VERSION_WITH_GENERATION: u8 = 2;
 ///
 /// No real attribute can have this name, and it sorts first. Nodes of the first release do not know its
 /// meaning, but store and replicate it like any other attribute.
-const IDLE_TIMEOUT: &str = "";
+const IDLE_TIMEOUT_ATTRIBUTE: &str = "";
 
 /// The base from which creation times are encoded: 2026-01-01T00:00:00Z, in milliseconds since the Unix
 /// epoch.
-const EPOCH_MS: u64 = 1_767_225_600_000;
+const CREATION_BASE_MS: u64 = 1_767_225_600_000;
 
 /// The mask for a 48-bit millisecond value, the physical part of an HLC timestamp.
-const WALL_MASK: u64 = (1 << 48) - 1;
+const WALL_MS_MASK: u64 = (1 << 48) - 1;
 
 /// Limits on the memory that decoding one record may use.
 ///
@@ -88,7 +93,8 @@ impl Default for DecodeLimits {
 impl DecodeLimits {
     pub(crate) fn check_len(&self, record: &Bytes) -> Result<(), DecodeError> {
         if record.len() > self.bytes_max {
-            let (limit, actual) = (self.bytes_max, record.len());
+            let limit = self.bytes_max;
+            let actual = record.len();
             return Err(DecodeError::TooLarge { what: "bytes", limit, actual });
         }
         Ok(())
@@ -101,7 +107,7 @@ impl Session {
     /// Attribute registers that were never written carry no information, and are omitted.
     #[must_use]
     pub fn encode(&self) -> Bytes {
-        encode::session(self)
+        encode::encode_session(self)
     }
 
     /// Decodes a session. Its values share the buffer of `record`.
@@ -111,7 +117,7 @@ impl Session {
     /// would write.
     pub fn decode(record: &Bytes, limits: &DecodeLimits) -> Result<Self, DecodeError> {
         limits.check_len(record)?;
-        decode::session(record, limits.items_max)
+        decode::decode_session(record, limits.items_max)
     }
 }
 
@@ -123,14 +129,14 @@ pub(crate) enum Section {
     Attributes = 4,
     Counters = 8,
     Sets = 16,
-    Ids = 32,
+    Rotations = 32,
     Replays = 64,
     Lapse = 128,
 }
 
 impl Section {
-    fn bit_if(self, is_there: bool) -> u8 {
-        if is_there { self as u8 } else { 0 }
+    fn bit_if_present(self, is_present: bool) -> u8 {
+        if is_present { self as u8 } else { 0 }
     }
 
     pub(crate) fn is_in(self, sections: u8) -> bool {
@@ -138,10 +144,10 @@ impl Section {
     }
 
     /// Reads and validates the bit mask of the sections that a record contains.
-    pub(crate) fn read(reader: &mut Reader<'_>) -> Result<u8, DecodeError> {
-        let sections = reader.byte()?;
-        let beside_lapse = Self::LastSeen as u8 | Self::Lapse as u8;
-        if Self::Lapse.is_in(sections) && sections & !beside_lapse != 0 {
+    pub(crate) fn read_mask(reader: &mut Reader<'_>) -> Result<u8, DecodeError> {
+        let sections = reader.read_byte()?;
+        let allowed_with_lapse = Self::LastSeen as u8 | Self::Lapse as u8;
+        if Self::Lapse.is_in(sections) && sections & !allowed_with_lapse != 0 {
             return Err(DecodeError::Malformed("idle-expired session still has content"));
         }
         Ok(sections)

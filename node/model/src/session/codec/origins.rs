@@ -5,27 +5,27 @@ use smallvec::SmallVec;
 use super::DecodeError;
 use super::read::Reader;
 use super::write::Writer;
-use crate::session::{Origin, ReplicaId, Root, Session, VersionVector};
+use crate::session::{Origin, ReplicaId, Session, SessionState, VersionVector};
 
 /// The origins that a record refers to: the creator first, and then the others in sorted order.
 ///
 /// Small tables are stored inline, because each request reads several records and most records have few
 /// origins.
 #[derive(Clone, Debug)]
-pub struct Origins {
-    table: SmallVec<[Origin; 4]>,
+pub struct OriginTable {
+    origins: SmallVec<[Origin; 4]>,
     /// For each origin after the creator, whether the decoder has seen a reference to it.
-    used: SmallVec<[bool; 8]>,
+    is_referenced: SmallVec<[bool; 8]>,
 }
 
-impl Origins {
+impl OriginTable {
     pub(super) fn new(creator: Origin) -> Self {
-        Self { table: SmallVec::from_buf_and_len([creator; 4], 1), used: SmallVec::new() }
+        Self { origins: SmallVec::from_buf_and_len([creator; 4], 1), is_referenced: SmallVec::new() }
     }
 
-    pub(super) fn of(session: &Session) -> Self {
+    pub(super) fn from_session(session: &Session) -> Self {
         let mut origins = Self::new(session.birth.created.origin);
-        collect(session, &mut |origin| origins.add(origin));
+        for_each_origin(session, &mut |origin| origins.add(origin));
         origins
     }
 
@@ -33,57 +33,57 @@ impl Origins {
     /// index.
     pub(super) fn add(&mut self, origin: Origin) {
         if !self.contains(origin) {
-            self.table.insert(self.index(origin) as usize, origin);
+            self.origins.insert(self.index_of(origin) as usize, origin);
         }
     }
 
     /// Returns the index of `origin`, or its insertion point if it is not in the table.
-    pub(super) fn index(&self, origin: Origin) -> u64 {
-        if self.table.first() == Some(&origin) {
+    pub(super) fn index_of(&self, origin: Origin) -> u64 {
+        if self.origins.first() == Some(&origin) {
             return 0;
         }
-        let others = self.table.get(1..).unwrap_or_default();
-        let place = match others.binary_search(&origin) {
-            Ok(place) | Err(place) => place,
+        let others = self.origins.get(1..).unwrap_or_default();
+        let position = match others.binary_search(&origin) {
+            Ok(position) | Err(position) => position,
         };
-        place as u64 + 1
+        position as u64 + 1
     }
 
     pub(super) fn contains(&self, origin: Origin) -> bool {
-        self.table.first() == Some(&origin)
-            || self.table.get(1..).is_some_and(|others| others.binary_search(&origin).is_ok())
+        self.origins.first() == Some(&origin)
+            || self.origins.get(1..).is_some_and(|others| others.binary_search(&origin).is_ok())
     }
 
     pub(super) fn write(&self, out: &mut Writer) {
-        for (i, origin) in self.table.iter().enumerate() {
-            let more = u64::from(i + 1 < self.table.len());
-            out.varint(u64::from(origin.replica.0) << 1 | more);
-            out.varint(u64::from(origin.incarnation));
+        for (i, origin) in self.origins.iter().enumerate() {
+            let more = u64::from(i + 1 < self.origins.len());
+            out.write_varint(u64::from(origin.replica.0) << 1 | more);
+            out.write_varint(u64::from(origin.incarnation));
         }
     }
 
     #[inline(always)]
     pub(crate) fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        let (creator, mut has_more) = Self::read_one(reader)?;
+        let (creator, mut has_more) = Self::read_entry(reader)?;
         let mut origins = Self::new(creator);
         while has_more {
             let origin;
-            (origin, has_more) = Self::read_one(reader)?;
-            if origin == creator || origins.table[1..].last() >= Some(&origin) {
+            (origin, has_more) = Self::read_entry(reader)?;
+            if origin == creator || origins.origins[1..].last() >= Some(&origin) {
                 return Err(DecodeError::Malformed("origins out of order"));
             }
-            origins.table.push(origin);
-            origins.used.push(false);
+            origins.origins.push(origin);
+            origins.is_referenced.push(false);
         }
         Ok(origins)
     }
 
     /// Reads one table entry. Returns the origin, and whether another entry follows.
     #[inline(always)]
-    fn read_one(reader: &mut Reader<'_>) -> Result<(Origin, bool), DecodeError> {
-        reader.item()?;
-        let head = reader.varint()?;
-        let (Ok(replica), Ok(incarnation)) = (u16::try_from(head >> 1), u32::try_from(reader.varint()?))
+    fn read_entry(reader: &mut Reader<'_>) -> Result<(Origin, bool), DecodeError> {
+        reader.count_item()?;
+        let head = reader.read_varint()?;
+        let (Ok(replica), Ok(incarnation)) = (u16::try_from(head >> 1), u32::try_from(reader.read_varint()?))
         else {
             return Err(DecodeError::Malformed("origin out of range"));
         };
@@ -91,63 +91,63 @@ impl Origins {
     }
 
     pub(crate) fn creator(&self) -> Origin {
-        self.table.first().copied().unwrap_or_default()
+        self.origins.first().copied().unwrap_or_default()
     }
 
     /// Returns the origin at `index`, and marks it as referenced.
-    pub(crate) fn get(&mut self, index: u64) -> Result<Origin, DecodeError> {
+    pub(crate) fn resolve_index(&mut self, index: u64) -> Result<Origin, DecodeError> {
         let index = usize::try_from(index).unwrap_or(usize::MAX);
-        let origin = self.table.get(index).ok_or(DecodeError::Malformed("unknown origin"))?;
+        let origin = self.origins.get(index).ok_or(DecodeError::Malformed("unknown origin"))?;
         if let Some(other) = index.checked_sub(1) {
-            self.used[other] = true;
+            self.is_referenced[other] = true;
         }
         Ok(*origin)
     }
 
     /// Rejects a table with an unreferenced origin, which the canonical encoding never has.
-    pub(crate) fn finish(&self) -> Result<(), DecodeError> {
-        let unused = self.used.iter().any(|used| !used);
+    pub(crate) fn check_all_referenced(&self) -> Result<(), DecodeError> {
+        let unused = self.is_referenced.iter().any(|used| !used);
         if unused { Err(DecodeError::Malformed("unused origin")) } else { Ok(()) }
     }
 }
 
 /// Calls `visit` for each origin that a session's content or revocation refers to, possibly more than once.
-pub(super) fn collect(session: &Session, found: &mut impl FnMut(Origin)) {
+pub(super) fn for_each_origin(session: &Session, visit: &mut impl FnMut(Origin)) {
     let body = match &session.root {
-        Root::Revoked(revocation) => return found(revocation.stamp.origin),
-        Root::Live(body) => body,
+        SessionState::Revoked(revocation) => return visit(revocation.stamp.origin),
+        SessionState::Live(body) => body,
     };
-    body.lapsed.iter().for_each(|lapsed| found(lapsed.origin));
-    let vector = |vector: &VersionVector, found: &mut dyn FnMut(Origin)| {
-        vector.dots.keys().for_each(|&origin| found(origin));
+    body.lapsed.iter().for_each(|lapsed| visit(lapsed.origin));
+    let vector = |vector: &VersionVector, visit: &mut dyn FnMut(Origin)| {
+        vector.dots.keys().for_each(|&origin| visit(origin));
     };
     for write in body.ids.writes() {
-        found(write.dot.origin);
-        vector(&write.seen, found);
+        visit(write.dot.origin);
+        vector(&write.seen, visit);
         if let Some(cut) = write.value.as_ref().and_then(|rotation| rotation.cut) {
-            found(cut.origin);
+            visit(cut.origin);
         }
     }
-    body.replays.marks().iter().for_each(|mark| found(mark.dot.origin));
+    body.replays.marks().iter().for_each(|mark| visit(mark.dot.origin));
     for write in body.auth.writes() {
-        found(write.dot.origin);
-        vector(&write.seen, found);
+        visit(write.dot.origin);
+        vector(&write.seen, visit);
         if let Some(auth) = &write.value {
-            vector(&auth.epoch_seen, found);
+            vector(&auth.epoch_seen, visit);
         }
     }
     for write in body.attributes.values().flat_map(|register| register.writes()) {
-        found(write.dot.origin);
-        vector(&write.seen, found);
+        visit(write.dot.origin);
+        vector(&write.seen, visit);
     }
     for write in body.idle_timeout_ms.writes() {
-        found(write.dot.origin);
-        vector(&write.seen, found);
+        visit(write.dot.origin);
+        vector(&write.seen, visit);
     }
     for share in body.counters.values().flat_map(|counter| counter.shares()) {
-        found(share.origin);
+        visit(share.origin);
     }
     for presence in body.sets.values().flat_map(|members| members.values()) {
-        vector(&presence.clocks().0, found);
+        vector(&presence.addition_vectors().0, visit);
     }
 }

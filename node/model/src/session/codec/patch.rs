@@ -11,12 +11,12 @@ use std::ops::Range;
 use bytes::Bytes;
 use smallvec::SmallVec;
 
-use super::decode::{Decoder, is_name};
+use super::decode::{Decoder, name_equals};
 use super::encode::Encoder;
-use super::head::{self, Head};
-use super::origins::Origins;
+use super::header::{self, RecordHeader};
+use super::origins::OriginTable;
 use super::write::Writer;
-use super::{DecodeError, DecodeLimits, Section, Unread};
+use super::{DecodeError, DecodeLimits, Section, SkippedCounts};
 use crate::session::{AttributeRef, Dot, Session, SessionView};
 
 /// The largest record that is copied instead of resized when a patch changes its length, in bytes. Resizing
@@ -24,25 +24,25 @@ use crate::session::{AttributeRef, Dot, Session, SessionView};
 const COPIED_BYTES_MAX: usize = 2 << 10;
 
 /// A compact version vector: the highest dot of each origin, sorted by origin.
-type Clock = SmallVec<[Dot; 2]>;
+type InlineVersionVector = SmallVec<[Dot; 2]>;
 
 /// The byte range of an attribute's writes, and the version vector that covers those writes and their causal
 /// contexts.
-struct Place {
-    writes: Range<usize>,
-    clock: Clock,
+struct LocatedAttribute {
+    writes_range: Range<usize>,
+    clock: InlineVersionVector,
 }
 
 /// A record that can be patched, with the locations of the attributes to overwrite. The record is complete
 /// and has not ended.
-pub(crate) struct Located<'r> {
-    head: Head<'r>,
-    origins: Origins,
+pub(crate) struct PatchTarget<'r> {
+    header: RecordHeader<'r>,
+    origins: OriginTable,
     last_seen_ms: u64,
-    last_seen: Range<usize>,
-    places: SmallVec<[Place; 1]>,
+    last_seen_range: Range<usize>,
+    attributes: SmallVec<[LocatedAttribute; 1]>,
     /// Counts of all entries in the record, which are needed to enforce the session limits.
-    pub(crate) entries: Unread,
+    pub(crate) entry_counts: SkippedCounts,
 }
 
 /// A set of byte range replacements for one encoded record.
@@ -50,43 +50,52 @@ pub struct Patch {
     /// Pairs of a range in the record and the range in `writer` that replaces it, sorted by offset.
     splices: SmallVec<[(Range<usize>, Range<usize>); 2]>,
     /// The encoded fragment if the patch is for a new write, followed by the replacement bytes.
-    bytes: Writer,
-    fragment_bytes: usize,
+    writer: Writer,
+    fragment_len: usize,
 }
 
-impl<'r> Located<'r> {
+impl<'r> PatchTarget<'r> {
     /// Locates the named attributes in a record. Returns `None` if the record cannot be patched, an attribute
     /// is missing, or `names` is not sorted.
-    pub(crate) fn find<'n>(
+    pub(crate) fn locate<'n>(
         view: SessionView<'r>,
         names: impl Iterator<Item = &'n str>,
     ) -> Result<Option<Self>, DecodeError> {
         if view.has_ended() || !view.is_complete() || !Section::LastSeen.is_in(view.sections) {
             return Ok(None);
         }
-        let SessionView { head, rest: mut decoder, sections, last_seen_ms, last_seen, .. } = view;
+        let SessionView { header, mut decoder, sections, last_seen_ms, last_seen_range, .. } = view;
         if Section::Auth.is_in(sections) {
             decoder.skip_auth()?;
         }
-        let (mut names, mut places, mut entries) = (names.peekable(), SmallVec::new(), Unread::default());
-        decoder.each_entry(Section::Attributes.is_in(sections), |decoder, name| {
+        let mut names = names.peekable();
+        let mut attributes = SmallVec::new();
+        let mut entry_counts = SkippedCounts::default();
+        decoder.for_each_entry(Section::Attributes.is_in(sections), |decoder, name| {
             // The attribute with the empty name stores the idle timeout, and does not count toward the limit.
-            entries.attributes += usize::from(!name.is_empty());
-            match names.next_if(|wanted| is_name(name, wanted) && !name.is_empty()) {
-                Some(_) => decoder.place().map(|place| places.push(place)),
+            entry_counts.attributes += usize::from(!name.is_empty());
+            match names.next_if(|wanted| name_equals(name, wanted) && !name.is_empty()) {
+                Some(_) => decoder.locate_attribute().map(|attribute| attributes.push(attribute)),
                 None => decoder.skip_attribute(),
             }
         })?;
-        decoder.each_entry(Section::Counters.is_in(sections), |decoder, _| {
-            entries.counters += 1;
-            decoder.shares(|_| {})
+        decoder.for_each_entry(Section::Counters.is_in(sections), |decoder, _| {
+            entry_counts.counters += 1;
+            decoder.for_each_share(|_| {})
         })?;
-        decoder.each_entry(Section::Sets.is_in(sections), |decoder, _| {
-            entries.sets += 1;
-            entries.set_members = entries.set_members.max(decoder.skip_members()?);
+        decoder.for_each_entry(Section::Sets.is_in(sections), |decoder, _| {
+            entry_counts.sets += 1;
+            entry_counts.set_members = entry_counts.set_members.max(decoder.skip_members()?);
             Ok(())
         })?;
-        let located = Self { head, origins: decoder.origins, last_seen_ms, last_seen, places, entries };
+        let located = Self {
+            header,
+            origins: decoder.origins,
+            last_seen_ms,
+            last_seen_range,
+            attributes,
+            entry_counts,
+        };
         Ok(names.next().is_none().then_some(located))
     }
 
@@ -95,190 +104,205 @@ impl<'r> Located<'r> {
     ///
     /// Returns `None` if the origin table lacks the write's origin, or if an attribute has already seen its
     /// dot.
-    pub(crate) fn write(
+    pub(crate) fn build_write_patch(
         mut self,
         (dot, hlc): (Dot, u64),
         attributes: &[AttributeRef<'_>],
         last_seen_ms: u64,
     ) -> Option<Patch> {
-        for Place { clock, .. } in &mut self.places {
-            if !self.origins.contains(dot.origin) || covers(clock, dot) {
+        for LocatedAttribute { clock, .. } in &mut self.attributes {
+            if !self.origins.contains(dot.origin) || covers_dot(clock, dot) {
                 return None;
             }
             // From here on, `clock` is the new write's causal context, which must omit the write's own
             // origin.
             clock.retain(|seen| seen.origin != dot.origin && !crate::injected_bug!(PatchHasSeenNothing));
         }
-        let fragment = self.fragment((dot, hlc), attributes, last_seen_ms);
-        Some(self.patch(fragment, last_seen_ms, attributes, |encoder, seen, attribute| {
-            encoder.write_head(dot, seen.iter().copied(), hlc, false);
-            encoder.value_bytes(attribute.kind, attribute.bytes);
+        let fragment = self.encode_fragment((dot, hlc), attributes, last_seen_ms);
+        Some(self.build_patch(fragment, last_seen_ms, attributes, |encoder, seen, attribute| {
+            encoder.write_causal_metadata(dot, seen.iter().copied(), hlc, false);
+            encoder.write_value_bytes(attribute.kind, attribute.bytes);
         }))
     }
 
-    fn fragment(&self, (dot, hlc): (Dot, u64), attributes: &[AttributeRef<'_>], last_seen_ms: u64) -> Writer {
-        let named = self.places.iter().flat_map(|place| place.clock.iter().chain([&dot]));
+    fn encode_fragment(
+        &self,
+        (dot, hlc): (Dot, u64),
+        attributes: &[AttributeRef<'_>],
+        last_seen_ms: u64,
+    ) -> Writer {
+        let referenced = self.attributes.iter().flat_map(|located| located.clock.iter().chain([&dot]));
         // The fragment has its own origin table, so its indexes can differ from the record's. The patch must
         // encode the write again.
-        let mut origins = Origins::new(self.head.created.origin);
-        named.for_each(|named| origins.add(named.origin));
+        let mut origins = OriginTable::new(self.header.created.origin);
+        referenced.for_each(|referenced| origins.add(referenced.origin));
         let values_bytes: usize = attributes.iter().map(|attribute| attribute.bytes.len()).sum();
         // Reserve space for the patch too, which contains the values a second time.
-        let (mut out, created_ms) = (Writer::new(256 + 2 * values_bytes), self.head.created.wall_ms());
-        head::write(&mut out, &Head { complete: false, ..self.head }, &origins);
-        out.byte(
-            Section::LastSeen.bit_if(last_seen_ms != 0) | Section::Attributes.bit_if(!attributes.is_empty()),
+        let mut writer = Writer::new(256 + 2 * values_bytes);
+        let created_ms = self.header.created.wall_ms();
+        header::write_header(&mut writer, &RecordHeader { complete: false, ..self.header }, &origins);
+        writer.write_byte(
+            Section::LastSeen.bit_if_present(last_seen_ms != 0)
+                | Section::Attributes.bit_if_present(!attributes.is_empty()),
         );
         if last_seen_ms != 0 {
-            out.varint(last_seen_ms.wrapping_sub(created_ms));
+            writer.write_varint(last_seen_ms.wrapping_sub(created_ms));
         }
-        let mut encoder = Encoder { out, origins, created_ms };
-        for (at, (attribute, place)) in attributes.iter().zip(&self.places).enumerate() {
-            encoder.out.name(attribute.name, at + 1 < attributes.len());
-            encoder.write_head(dot, place.clock.iter().copied(), hlc, false);
-            encoder.value_bytes(attribute.kind, attribute.bytes);
+        let mut encoder = Encoder { writer, origins, created_ms };
+        for (index, (attribute, located)) in attributes.iter().zip(&self.attributes).enumerate() {
+            encoder.writer.write_name(attribute.name, index + 1 < attributes.len());
+            encoder.write_causal_metadata(dot, located.clock.iter().copied(), hlc, false);
+            encoder.write_value_bytes(attribute.kind, attribute.bytes);
         }
-        encoder.out
+        encoder.writer
     }
 
     /// Builds a patch by appending the replacement bytes to `fragment`, which may be empty. `encode_write`
     /// encodes the new content of one attribute.
-    fn patch<T>(
+    fn build_patch<T>(
         self,
         fragment: Writer,
         last_seen_ms: u64,
         writes: impl IntoIterator<Item = T>,
-        put: impl Fn(&mut Encoder, &Clock, T),
+        encode_write: impl Fn(&mut Encoder, &InlineVersionVector, T),
     ) -> Patch {
-        let (fragment_bytes, created_ms) = (fragment.out.len(), self.head.created.wall_ms());
-        let (mut encoder, mut splices) =
-            (Encoder { out: fragment, origins: self.origins, created_ms }, SmallVec::new());
+        let fragment_len = fragment.buffer.len();
+        let created_ms = self.header.created.wall_ms();
+        let mut encoder = Encoder { writer: fragment, origins: self.origins, created_ms };
+        let mut splices = SmallVec::new();
         // The last touch time merges by maximum, so it is replaced only by a later time.
         if last_seen_ms > self.last_seen_ms {
-            encoder.out.varint(last_seen_ms.wrapping_sub(created_ms));
-            splices.push((self.last_seen, fragment_bytes..encoder.out.out.len()));
+            encoder.writer.write_varint(last_seen_ms.wrapping_sub(created_ms));
+            splices.push((self.last_seen_range, fragment_len..encoder.writer.buffer.len()));
         }
-        for (place, write) in self.places.iter().zip(writes) {
-            let start = encoder.out.out.len();
-            put(&mut encoder, &place.clock, write);
-            splices.push((place.writes.clone(), start..encoder.out.out.len()));
+        for (located, write) in self.attributes.iter().zip(writes) {
+            let start = encoder.writer.buffer.len();
+            encode_write(&mut encoder, &located.clock, write);
+            splices.push((located.writes_range.clone(), start..encoder.writer.buffer.len()));
         }
-        Patch { splices, bytes: encoder.out, fragment_bytes }
+        Patch { splices, writer: encoder.writer, fragment_len }
     }
 }
 
 impl Patch {
     /// Builds the patch that merges `fragment` into `record`. Returns `None` if the merge needs more than a
     /// patch, or changes nothing.
-    pub fn of_fragment(record: &Bytes, fragment: &Session, limits: &DecodeLimits) -> Option<Self> {
-        let body = super::excerpt::entries_alone(fragment)
+    pub fn from_fragment(record: &Bytes, fragment: &Session, limits: &DecodeLimits) -> Option<Self> {
+        let body = super::excerpt::entries_only_body(fragment)
             .filter(|it| it.counters.is_empty() && it.sets.is_empty())?;
         let names = body.attributes.keys().map(|name| &**name);
-        let located = Located::find(SessionView::open(record, limits).ok()?, names).ok()??;
+        let located = PatchTarget::locate(SessionView::open(record, limits).ok()?, names).ok()??;
         // A patch never rewrites the header, so the two headers must match in everything but the `complete`
         // flag.
-        if located.head != (Head { complete: true, ..Head::of(fragment) }) {
+        if located.header != (RecordHeader { complete: true, ..RecordHeader::from_session(fragment) }) {
             return None;
         }
-        for (register, Place { clock, .. }) in body.attributes.values().zip(&located.places) {
+        for (register, LocatedAttribute { clock, .. }) in body.attributes.values().zip(&located.attributes) {
             let [write] = register.writes() else { return None };
             let mut origins = write.seen.dots.keys().chain([&write.dot.origin]);
             // The write must supersede all stored writes. A concurrent write would have to be kept next to
             // them, which needs a full merge.
-            let has_seen_all = clock.iter().all(|held| write.covers(*held))
+            let has_seen_all = clock.iter().all(|stored| write.covers(*stored))
                 || crate::injected_bug!(PatchDropsConcurrentWrites);
-            if !has_seen_all || covers(clock, write.dot) || !origins.all(|it| located.origins.contains(*it)) {
+            if !has_seen_all
+                || covers_dot(clock, write.dot)
+                || !origins.all(|it| located.origins.contains(*it))
+            {
                 return None;
             }
         }
         let registers = body.attributes.values();
-        let patch = located.patch(Writer::new(256), body.last_seen_ms, registers, |encoder, _, register| {
-            encoder.register(register, Encoder::value);
-        });
+        let patch =
+            located.build_patch(Writer::new(256), body.last_seen_ms, registers, |encoder, _, register| {
+                encoder.write_register(register, Encoder::write_value);
+            });
         (!patch.splices.is_empty()).then_some(patch)
     }
 
     /// Returns the encoded fragment of the new write. It is empty if the patch was built from an existing
     /// fragment.
     pub fn fragment(&self) -> &[u8] {
-        &self.bytes.out[..self.fragment_bytes]
+        &self.writer.buffer[..self.fragment_len]
     }
 
     /// Returns the length that `record` will have after the patch, in bytes.
-    pub fn patched_bytes(&self, record: &[u8]) -> usize {
+    pub fn patched_len(&self, record: &[u8]) -> usize {
         self.splices.iter().fold(record.len(), |bytes, (old, new)| bytes + new.len() - old.len())
     }
 
     /// Applies the patch to the record that it was built for. A shared buffer is copied, so other references
     /// still see the old record.
     pub fn apply(&self, record: Bytes) -> Bytes {
-        let bytes = self.patched_bytes(&record);
+        let bytes = self.patched_len(&record);
         if record.is_unique() && (bytes == record.len() || bytes > COPIED_BYTES_MAX) {
             let mut record = Vec::from(record);
             record.reserve_exact(bytes.saturating_sub(record.len()));
             // Splice from back to front, so that a change in length does not shift the ranges that are still
             // to be replaced.
             for (old, new) in self.splices.iter().rev() {
-                let (rest, end) = (old.end..record.len(), old.start + new.len());
+                let rest = old.end..record.len();
+                let end = old.start + new.len();
                 if end != old.end {
                     record.resize(rest.end.max(end + rest.len()), 0);
                     record.copy_within(rest.clone(), end);
                     record.truncate(end + rest.len());
                 }
-                record[old.start..end].copy_from_slice(&self.bytes.out[new.clone()]);
+                record[old.start..end].copy_from_slice(&self.writer.buffer[new.clone()]);
             }
             // Shrinking to fit does not move the buffer, as long as it stays in the same allocator size
             // class.
             return record.into_boxed_slice().into();
         }
-        let (mut out, mut copied) = (Vec::with_capacity(bytes), 0);
+        let mut out = Vec::with_capacity(bytes);
+        let mut copied_until = 0;
         for (old, new) in &self.splices {
-            out.extend_from_slice(&record[copied..old.start]);
-            out.extend_from_slice(&self.bytes.out[new.clone()]);
-            copied = old.end;
+            out.extend_from_slice(&record[copied_until..old.start]);
+            out.extend_from_slice(&self.writer.buffer[new.clone()]);
+            copied_until = old.end;
         }
-        out.extend_from_slice(&record[copied..]);
+        out.extend_from_slice(&record[copied_until..]);
         out.into()
     }
 }
 
-fn covers(clock: &Clock, dot: Dot) -> bool {
-    clock.iter().any(|held| held.origin == dot.origin && held.seq >= dot.seq)
+fn covers_dot(clock: &InlineVersionVector, dot: Dot) -> bool {
+    clock.iter().any(|stored| stored.origin == dot.origin && stored.seq >= dot.seq)
 }
 
 impl Decoder<'_> {
     /// Calls `read` with the name of each entry in a section, without validating the names. `has_more` says
     /// whether the section is present.
-    pub(super) fn each_entry(
+    pub(super) fn for_each_entry(
         &mut self,
         mut has_more: bool,
         mut read: impl FnMut(&mut Self, &[u8]) -> Result<(), DecodeError>,
     ) -> Result<(), DecodeError> {
         while has_more {
             let name;
-            (name, has_more) = self.reader.raw_name()?;
+            (name, has_more) = self.reader.read_raw_name()?;
             read(self, name)?;
         }
         Ok(())
     }
 
     /// Reads the byte range and version vector of an attribute, and skips its values.
-    fn place(&mut self) -> Result<Place, DecodeError> {
-        let (start, mut clock) = (self.reader.position(), Clock::new());
-        let mut add = |dot: Dot| match clock.binary_search_by_key(&dot.origin, |held| held.origin) {
-            Ok(at) => clock[at] = clock[at].max(dot),
-            Err(at) => clock.insert(at, dot),
+    fn locate_attribute(&mut self) -> Result<LocatedAttribute, DecodeError> {
+        let start = self.reader.position();
+        let mut clock = InlineVersionVector::new();
+        let mut add = |dot: Dot| match clock.binary_search_by_key(&dot.origin, |stored| stored.origin) {
+            Ok(index) => clock[index] = clock[index].max(dot),
+            Err(index) => clock.insert(index, dot),
         };
         loop {
-            let (dot, flags) = self.write_dot()?;
+            let (dot, flags) = self.read_dot_and_flags()?;
             add(dot);
             if flags & 2 != 0 {
-                self.each_dot(&mut add)?;
+                self.for_each_dot(&mut add)?;
             }
-            self.reader.hlc(self.created_ms)?;
+            self.reader.read_hlc(self.created_ms)?;
             self.reader.skip_value()?;
             if flags & 1 == 0 {
-                return Ok(Place { writes: start..self.reader.position(), clock });
+                return Ok(LocatedAttribute { writes_range: start..self.reader.position(), clock });
             }
         }
     }

@@ -4,26 +4,26 @@ use bytes::Bytes;
 
 use super::DecodeError;
 
-const LEN_MAX: &str = "length exceeds the record size";
+const LENGTH_ERROR_MESSAGE: &str = "length exceeds the record size";
 
 /// A cursor over an encoded record, which also enforces the limit on decoded items.
 #[derive(Clone)]
 pub struct Reader<'a> {
     record: &'a Bytes,
     /// The bytes that have not been read yet.
-    rest: &'a [u8],
+    remaining: &'a [u8],
     items_left: usize,
     items_max: usize,
 }
 
 impl<'a> Reader<'a> {
     pub(crate) fn new(record: &'a Bytes, items_max: usize) -> Self {
-        Self { record, rest: record, items_left: items_max, items_max }
+        Self { record, remaining: record, items_left: items_max, items_max }
     }
 
     /// Returns the number of bytes read so far.
     pub(crate) fn position(&self) -> usize {
-        self.record.len() - self.rest.len()
+        self.record.len() - self.remaining.len()
     }
 
     pub(crate) fn record(&self) -> &'a Bytes {
@@ -31,26 +31,26 @@ impl<'a> Reader<'a> {
     }
 
     /// Counts one more item against the decode limit. Call this before allocating memory for the item.
-    pub(crate) fn item(&mut self) -> Result<(), DecodeError> {
+    pub(crate) fn count_item(&mut self) -> Result<(), DecodeError> {
         let too_many =
             DecodeError::TooLarge { what: "items", limit: self.items_max, actual: self.items_max + 1 };
         self.items_left = self.items_left.checked_sub(1).ok_or(too_many)?;
         Ok(())
     }
 
-    pub(crate) fn byte(&mut self) -> Result<u8, DecodeError> {
-        self.rest.split_off_first().copied().ok_or(DecodeError::Truncated)
+    pub(crate) fn read_byte(&mut self) -> Result<u8, DecodeError> {
+        self.remaining.split_off_first().copied().ok_or(DecodeError::Truncated)
     }
 
     #[inline(always)]
-    pub(crate) fn varint(&mut self) -> Result<u64, DecodeError> {
+    pub(crate) fn read_varint(&mut self) -> Result<u64, DecodeError> {
         // Fast path: most numbers take one or two bytes. A second byte of 0 is not canonical, and falls
         // through to be rejected.
         let number;
-        (number, self.rest) = match *self.rest {
+        (number, self.remaining) = match *self.remaining {
             [low @ ..0x80, ref rest @ ..] => (u64::from(low), rest),
             [low, high @ 1..0x80, ref rest @ ..] => (u64::from(low & 0x7f) | u64::from(high) << 7, rest),
-            _ => return self.long_varint(),
+            _ => return self.read_long_varint(),
         };
         Ok(number)
     }
@@ -59,19 +59,19 @@ impl<'a> Reader<'a> {
     /// record must have been validated before.
     #[inline(always)]
     pub(super) fn skip_varint(&mut self) -> Result<u8, DecodeError> {
-        let lowest = self.byte()?;
+        let lowest = self.read_byte()?;
         let mut last = lowest;
         while last >= 0x80 {
-            last = self.byte()?;
+            last = self.read_byte()?;
         }
         Ok(lowest)
     }
 
-    fn long_varint(&mut self) -> Result<u64, DecodeError> {
+    fn read_long_varint(&mut self) -> Result<u64, DecodeError> {
         let mut number = 0;
         let mut shift = 0;
         while shift < 64 {
-            let byte = self.byte()?;
+            let byte = self.read_byte()?;
             // A trailing zero byte is an overlong encoding, and the tenth byte has room for only the 64th
             // bit.
             if byte == 0 && shift > 0 || shift == 63 && byte > 1 {
@@ -87,83 +87,84 @@ impl<'a> Reader<'a> {
     }
 
     #[inline(always)]
-    pub(crate) fn usize(&mut self) -> Result<usize, DecodeError> {
-        usize::try_from(self.varint()?).map_err(|_| DecodeError::Malformed(LEN_MAX))
+    pub(crate) fn read_usize(&mut self) -> Result<usize, DecodeError> {
+        usize::try_from(self.read_varint()?).map_err(|_| DecodeError::Malformed(LENGTH_ERROR_MESSAGE))
     }
 
-    pub(super) fn raw(&mut self, len: usize) -> Result<&'a [u8], DecodeError> {
-        self.rest.split_off(..len).ok_or(DecodeError::Truncated)
+    pub(super) fn read_raw(&mut self, len: usize) -> Result<&'a [u8], DecodeError> {
+        self.remaining.split_off(..len).ok_or(DecodeError::Truncated)
     }
 
     /// Reads `len` bytes that share the record's buffer.
-    pub(crate) fn shared(&mut self, len: usize) -> Result<Bytes, DecodeError> {
-        let bytes = self.raw(len)?;
+    pub(crate) fn read_shared(&mut self, len: usize) -> Result<Bytes, DecodeError> {
+        let bytes = self.read_raw(len)?;
         Ok(self.record.slice_ref(bytes))
     }
 
     /// Reads a fixed-size byte array.
-    pub(crate) fn array<const LEN: usize>(&mut self) -> Result<[u8; LEN], DecodeError> {
-        self.raw(LEN)?.try_into().map_err(|_| DecodeError::Truncated)
+    pub(crate) fn read_array<const LEN: usize>(&mut self) -> Result<[u8; LEN], DecodeError> {
+        self.read_raw(LEN)?.try_into().map_err(|_| DecodeError::Truncated)
     }
 
     /// Reads length-prefixed bytes that share the record's buffer.
-    pub(crate) fn bytes(&mut self) -> Result<Bytes, DecodeError> {
-        let len = self.usize()?;
-        self.shared(len)
+    pub(crate) fn read_prefixed_bytes(&mut self) -> Result<Bytes, DecodeError> {
+        let len = self.read_usize()?;
+        self.read_shared(len)
     }
 
     /// Reads length-prefixed bytes as a borrowed slice.
-    pub(crate) fn slice(&mut self) -> Result<&'a [u8], DecodeError> {
-        let len = self.usize()?;
-        self.raw(len)
+    pub(crate) fn read_prefixed_slice(&mut self) -> Result<&'a [u8], DecodeError> {
+        let len = self.read_usize()?;
+        self.read_raw(len)
     }
 
     /// Skips an attribute value. Its prefix stores the kind in the lowest two bits, and the length in the
     /// others.
     #[inline(always)]
     pub(crate) fn skip_value(&mut self) -> Result<(), DecodeError> {
-        let head = self.usize()?;
-        self.raw(head >> 2).map(drop)
+        let head = self.read_usize()?;
+        self.read_raw(head >> 2).map(drop)
     }
 
-    fn text(&mut self, len: usize) -> Result<&'a str, DecodeError> {
-        std::str::from_utf8(self.raw(len)?).map_err(|_| DecodeError::Malformed("text is not valid UTF-8"))
+    fn read_utf8(&mut self, len: usize) -> Result<&'a str, DecodeError> {
+        std::str::from_utf8(self.read_raw(len)?)
+            .map_err(|_| DecodeError::Malformed("text is not valid UTF-8"))
     }
 
     /// Reads a length-prefixed UTF-8 string.
-    pub(crate) fn str(&mut self) -> Result<&'a str, DecodeError> {
-        let len = self.usize()?;
-        self.text(len)
+    pub(crate) fn read_prefixed_str(&mut self) -> Result<&'a str, DecodeError> {
+        let len = self.read_usize()?;
+        self.read_utf8(len)
     }
 
     /// Reads an entry's name. Also returns whether another entry follows.
-    pub(crate) fn name(&mut self) -> Result<(&'a str, bool), DecodeError> {
-        let head = self.usize()?;
-        Ok((self.text(head >> 1)?, head & 1 == 1))
+    pub(crate) fn read_name(&mut self) -> Result<(&'a str, bool), DecodeError> {
+        let head = self.read_usize()?;
+        Ok((self.read_utf8(head >> 1)?, head & 1 == 1))
     }
 
     /// Like [`Self::read_name`], but skips UTF-8 validation, for names that are only compared.
     #[inline(always)]
-    pub(crate) fn raw_name(&mut self) -> Result<(&'a [u8], bool), DecodeError> {
-        let head = self.usize()?;
-        Ok((self.raw(head >> 1)?, head & 1 == 1))
+    pub(crate) fn read_raw_name(&mut self) -> Result<(&'a [u8], bool), DecodeError> {
+        let head = self.read_usize()?;
+        Ok((self.read_raw(head >> 1)?, head & 1 == 1))
     }
 
     /// Reads an HLC timestamp that is encoded relative to `base_ms`. See [`super::write::Writer::write_hlc`]
     /// for the format.
     #[inline(always)]
-    pub(crate) fn hlc(&mut self, base_ms: u64) -> Result<u64, DecodeError> {
-        let head = self.varint()?;
-        let after_ms = head >> 1;
-        let counter = if head & 1 == 1 { self.varint()? } else { 0 };
-        if after_ms > super::WALL_MASK || counter > 0xffff || (head & 1 == 1) != (counter != 0) {
+    pub(crate) fn read_hlc(&mut self, base_ms: u64) -> Result<u64, DecodeError> {
+        let head = self.read_varint()?;
+        let offset_ms = head >> 1;
+        let counter = if head & 1 == 1 { self.read_varint()? } else { 0 };
+        if offset_ms > super::WALL_MS_MASK || counter > 0xffff || (head & 1 == 1) != (counter != 0) {
             return Err(DecodeError::Malformed("timestamp out of range"));
         }
-        Ok((base_ms.wrapping_add(after_ms) & super::WALL_MASK) << 16 | counter)
+        Ok((base_ms.wrapping_add(offset_ms) & super::WALL_MS_MASK) << 16 | counter)
     }
 
     /// Checks that no bytes are left.
     pub(crate) fn finish(&self) -> Result<(), DecodeError> {
-        if self.rest.is_empty() { Ok(()) } else { Err(DecodeError::Malformed("trailing bytes")) }
+        if self.remaining.is_empty() { Ok(()) } else { Err(DecodeError::Malformed("trailing bytes")) }
     }
 }

@@ -3,12 +3,14 @@
 use bytes::Bytes;
 use proptest::prelude::*;
 
-use super::{DecodeError, DecodeLimits, VERSION, VERSION_WITH_GENERATION, excerpt};
-use crate::session::history::{CREATED_MS, World, birth, history, merged, origin};
+use super::{DecodeError, DecodeLimits, VERSION_WITH_GENERATION, VERSION_WITHOUT_GENERATION, excerpt};
+use crate::session::history::{
+    CREATED_MS, ReplicaSimulation, any_history, creation_metadata, merge_all, origin,
+};
 use crate::session::view::Content;
 use crate::session::{
-    AuthBlock, Birth, Body, Dot, Register, Revocation, SecretHash, Session, SessionView, Stamp, Value,
-    ValueKind,
+    AuthBlock, Body, CreationMetadata, Dot, Register, Revocation, SecretHash, Session, SessionView, Stamp,
+    Value, ValueKind,
 };
 
 const LIMITS: DecodeLimits = DecodeLimits { bytes_max: 1 << 20, items_max: 10_000 };
@@ -17,12 +19,12 @@ fn decode(record: &Bytes) -> Result<Session, DecodeError> {
     Session::decode(record, &LIMITS)
 }
 
-fn value(len: usize) -> Option<Value> {
+fn value_with_len(len: usize) -> Option<Value> {
     Some(Value { kind: ValueKind::Data, bytes: vec![7; len].into() })
 }
 
 /// Generates arbitrary creation metadata, including values that a correct node would never produce.
-fn any_birth() -> impl Strategy<Value = Birth> {
+fn any_creation_metadata() -> impl Strategy<Value = CreationMetadata> {
     let time =
         || prop_oneof![any::<u64>(), (0..100_000_u64).prop_map(|minutes| minutes * 60_000), 0..9_000_u64];
     let origin = (any::<u16>(), any::<u32>()).prop_map(|(replica, incarnation)| origin(replica, incarnation));
@@ -31,7 +33,7 @@ fn any_birth() -> impl Strategy<Value = Birth> {
     let reused = (prop_oneof![any::<u64>(), horizon], 1..=u32::MAX, 0..4_u8);
     let generation = prop_oneof![Just((0, 0, 0)), reused];
     (".{0,4}", any::<u64>(), origin, time(), time(), generation).prop_map(
-        |(namespace, hlc, origin, deadline, idle, (epoch, renewal, tag))| Birth {
+        |(namespace, hlc, origin, deadline, idle, (epoch, renewal, tag))| CreationMetadata {
             namespace: namespace.as_str().into(),
             created: Stamp { hlc, origin },
             absolute_deadline_ms: (hlc >> 16).wrapping_add(deadline),
@@ -44,13 +46,13 @@ fn any_birth() -> impl Strategy<Value = Birth> {
 
 fn mutate(record: &Bytes, edits: &[(prop::sample::Index, u8, u8)]) -> Bytes {
     let mut bytes = record.to_vec();
-    for (at, byte, how) in edits {
-        let at = at.index(bytes.len() + 1);
-        match how % 4 {
-            0 if at < bytes.len() => bytes[at] ^= 1 << (byte % 8),
-            1 if at < bytes.len() => bytes[at] = *byte,
-            2 => bytes.insert(at, *byte),
-            _ => bytes.truncate(at.max(1)),
+    for (position, byte, edit_kind) in edits {
+        let position = position.index(bytes.len() + 1);
+        match edit_kind % 4 {
+            0 if position < bytes.len() => bytes[position] ^= 1 << (byte % 8),
+            1 if position < bytes.len() => bytes[position] = *byte,
+            2 => bytes.insert(position, *byte),
+            _ => bytes.truncate(position.max(1)),
         }
     }
     bytes.into()
@@ -58,7 +60,7 @@ fn mutate(record: &Bytes, edits: &[(prop::sample::Index, u8, u8)]) -> Bytes {
 
 /// Checks that a record that decodes successfully encodes to the same bytes, and that its view has the same
 /// content.
-fn check(record: &Bytes) -> Result<(), TestCaseError> {
+fn check_canonical_if_valid(record: &Bytes) -> Result<(), TestCaseError> {
     let view = SessionView::open(record, &LIMITS).and_then(SessionView::content);
     let Ok(session) = decode(record) else { return Ok(()) };
     prop_assert_eq!(&session.encode(), record);
@@ -68,14 +70,14 @@ fn check(record: &Bytes) -> Result<(), TestCaseError> {
 
 proptest! {
     #[test]
-    fn decoding_gives_back_what_was_encoded(history in history()) {
-        for session in World::run(&history).all() {
+    fn sessions_round_trip(history in any_history()) {
+        for session in ReplicaSimulation::run(&history).states_and_fragments() {
             prop_assert_eq!(decode(&session.encode()).unwrap(), session);
         }
     }
 
     #[test]
-    fn any_birth_and_time_survives(birth in any_birth(), last_seen_ms in any::<u64>(), hlc in any::<u64>()) {
+    fn arbitrary_creation_metadata_and_times_round_trip(birth in any_creation_metadata(), last_seen_ms in any::<u64>(), hlc in any::<u64>()) {
         let mut live = Session::new(birth.clone());
         live.merge(live.fragment(Body { last_seen_ms, ..Body::default() }));
         prop_assert_eq!(decode(&live.encode()).unwrap(), live.clone());
@@ -85,22 +87,22 @@ proptest! {
     }
 
     #[test]
-    fn merging_into_an_excerpt_merges_into_the_whole_session(history in history()) {
-        let all = World::run(&history).all();
+    fn excerpt_merge_matches_full_merge(history in any_history()) {
+        let all = ReplicaSimulation::run(&history).states_and_fragments();
         for held in &all {
             let record = held.encode();
             for fragment in &all {
-                let excerpt = excerpt::take_for(&record, fragment, &LIMITS).unwrap();
+                let excerpt = excerpt::decode_for_merge(&record, fragment, &LIMITS).unwrap();
                 let Some((mut session, source)) = excerpt else { continue };
                 session.merge(fragment.clone());
-                prop_assert_eq!(source.with(&session), Some(merged([held.clone(), fragment.clone()]).encode()));
+                prop_assert_eq!(source.splice_excerpt(&session), Some(merge_all([held.clone(), fragment.clone()]).encode()));
             }
         }
     }
 
     #[test]
-    fn equal_bytes_mean_equal_states(history in history()) {
-        let all = World::run(&history).all();
+    fn equal_bytes_mean_equal_states(history in any_history()) {
+        let all = ReplicaSimulation::run(&history).states_and_fragments();
         for a in &all {
             for b in &all {
                 prop_assert_eq!(a == b, a.encode() == b.encode());
@@ -109,8 +111,8 @@ proptest! {
     }
 
     #[test]
-    fn the_view_agrees_with_the_session(history in history(), now_ms in CREATED_MS..CREATED_MS + 50_000_000) {
-        for session in World::run(&history).all() {
+    fn the_view_agrees_with_the_session(history in any_history(), now_ms in CREATED_MS..CREATED_MS + 50_000_000) {
+        for session in ReplicaSimulation::run(&history).states_and_fragments() {
             let record = session.encode();
             let view = SessionView::open(&record, &LIMITS).unwrap();
             prop_assert_eq!(view.liveness(now_ms), session.liveness(now_ms));
@@ -119,52 +121,52 @@ proptest! {
             prop_assert_eq!(view.created(), session.birth.created);
             prop_assert_eq!(view.absolute_deadline_ms(), session.birth.absolute_deadline_ms);
             prop_assert_eq!(view.idle_timeout_ms(), session.idle_timeout_ms());
-            let head = Session::decode(&view.head().encode(), &LIMITS).unwrap();
+            let head = Session::decode(&view.without_content().encode(), &LIMITS).unwrap();
             prop_assert_eq!(head.liveness(now_ms), session.liveness(now_ms));
             prop_assert_eq!(view.is_complete(), session.complete);
             prop_assert_eq!(view.revocation().is_some(), session.body().is_none());
             prop_assert_eq!(view.last_seen_ms(), session.body().map_or(0, |body| body.last_seen_ms));
             let body = session.body().cloned().unwrap_or_default();
-            prop_assert_eq!((view.ids(), view.replays()), (&body.ids, &body.replays));
+            prop_assert_eq!((view.rotations(), view.replays()), (&body.ids, &body.replays));
             let content = session.body().map(Content::from).unwrap_or_default();
             prop_assert_eq!(view.content().unwrap(), content);
         }
     }
 
     #[test]
-    fn arbitrary_bytes_are_refused_or_canonical(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
-        check(&bytes.into())?;
+    fn fuzz_arbitrary_bytes_are_rejected_or_canonical(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
+        check_canonical_if_valid(&bytes.into())?;
     }
 
     #[test]
-    fn mutated_records_are_refused_or_canonical(
-        history in history(),
+    fn fuzz_mutated_records_are_rejected_or_canonical(
+        history in any_history(),
         pick in any::<prop::sample::Index>(),
         edits in prop::collection::vec(any::<(prop::sample::Index, u8, u8)>(), 1..4),
     ) {
-        let all = World::run(&history).all();
-        check(&mutate(&pick.get(&all).encode(), &edits))?;
+        let all = ReplicaSimulation::run(&history).states_and_fragments();
+        check_canonical_if_valid(&mutate(&pick.get(&all).encode(), &edits))?;
     }
 }
 
-fn fragment_of_one_attribute() -> Session {
-    let session = Session::new(birth(origin(1, 3)));
+fn single_attribute_fragment() -> Session {
+    let session = Session::new(creation_metadata(origin(1, 3)));
     let mut body = Body::default();
     let dot = Dot { origin: origin(2, 5), seq: 123_456 };
     let hlc = (CREATED_MS + 3_600_000) << 16;
-    body.attributes.insert("theme".into(), Register::default().write(dot, hlc, value(20)));
+    body.attributes.insert("theme".into(), Register::default().write(dot, hlc, value_with_len(20)));
     session.fragment(body)
 }
 
 /// Nodes of the first release do not know about changed idle timeouts, but store and replicate them if they
 /// look like attributes.
 #[test]
-fn a_changed_idle_time_out_is_the_first_attribute_and_has_no_name() {
+fn changed_idle_timeout_is_encoded_as_an_unnamed_attribute() {
     let timeout_ms: u64 = 0x0102_0304_0506_0708;
     let mut body = Body::default();
     let dot = Dot { origin: origin(2, 5), seq: 7 };
     body.idle_timeout_ms = Register::default().write(dot, CREATED_MS << 16, Some(timeout_ms));
-    let session = Session::new(birth(origin(1, 3)));
+    let session = Session::new(creation_metadata(origin(1, 3)));
     let changed = session.fragment(body).encode();
     let mut body = Body::default();
     let bytes = Bytes::copy_from_slice(&timeout_ms.to_be_bytes());
@@ -180,19 +182,20 @@ fn a_changed_idle_time_out_is_the_first_attribute_and_has_no_name() {
 }
 
 #[test]
-fn a_changed_field_is_small() {
+fn single_attribute_fragment_is_compact() {
     let namespace_len = "web".len();
-    assert!(fragment_of_one_attribute().encode().len() - namespace_len <= 51);
+    assert!(single_attribute_fragment().encode().len() - namespace_len <= 51);
 }
 
 #[test]
-fn a_session_of_512_bytes_is_small() {
-    let mut session = Session::new(birth(origin(1, 3)));
+fn session_of_512_bytes_has_at_most_100_bytes_of_overhead() {
+    let mut session = Session::new(creation_metadata(origin(1, 3)));
     let mut body = Body::default();
     for (i, seq) in (0..8).zip(100_000..) {
         let dot = Dot { origin: origin(1, 3), seq };
         let hlc = (CREATED_MS + seq) << 16;
-        body.attributes.insert(format!("name{i}").into(), Register::default().write(dot, hlc, value(59)));
+        body.attributes
+            .insert(format!("name{i}").into(), Register::default().write(dot, hlc, value_with_len(59)));
     }
     session.merge(session.fragment(body));
     assert!(session.encode().len() <= 512 + 100, "{}", session.encode().len());
@@ -200,7 +203,7 @@ fn a_session_of_512_bytes_is_small() {
 
 #[test]
 fn values_share_the_memory_of_the_record() {
-    let record = fragment_of_one_attribute().encode();
+    let record = single_attribute_fragment().encode();
     let within = |bytes: &Bytes| record.as_ptr_range().contains(&bytes.as_ptr());
     let session = decode(&record).unwrap();
     assert!(within(&session.body().unwrap().attributes["theme"].value().unwrap().bytes));
@@ -209,8 +212,8 @@ fn values_share_the_memory_of_the_record() {
 }
 
 #[test]
-fn records_beyond_the_limits_are_refused() {
-    let record = fragment_of_one_attribute().encode();
+fn rejects_records_over_the_decode_limits() {
+    let record = single_attribute_fragment().encode();
     let short = DecodeLimits { bytes_max: record.len() - 1, ..LIMITS };
     let few = DecodeLimits { items_max: 3, ..LIMITS };
     for limits in [short, few] {
@@ -222,39 +225,42 @@ fn records_beyond_the_limits_are_refused() {
 }
 
 #[test]
-fn another_version_is_named() {
-    let mut bytes = fragment_of_one_attribute().encode().to_vec();
+fn reports_an_unsupported_version() {
+    let mut bytes = single_attribute_fragment().encode().to_vec();
     bytes[0] = bytes[0] & 0x0f | (VERSION_WITH_GENERATION + 1) << 4;
-    let refused = decode(&bytes.into()).unwrap_err();
+    let error = decode(&bytes.into()).unwrap_err();
     assert_eq!(
-        refused,
+        error,
         DecodeError::Version { found: VERSION_WITH_GENERATION + 1, expected: VERSION_WITH_GENERATION }
     );
 }
 
 #[test]
-fn other_forms_of_the_same_state_are_refused() {
-    let bytes = fragment_of_one_attribute().encode().to_vec();
-    let refused = |change: &dyn Fn(&mut Vec<u8>)| {
+fn rejects_non_canonical_encodings() {
+    let bytes = single_attribute_fragment().encode().to_vec();
+    let assert_rejected = |change: &dyn Fn(&mut Vec<u8>)| {
         let mut changed = bytes.clone();
         change(&mut changed);
         assert!(matches!(decode(&changed.into()), Err(DecodeError::Malformed(_))));
     };
     // The flags, the namespace length, "web", and then the replica ID and incarnation of the creator and the
     // writer.
-    assert_eq!(bytes[..9], [VERSION << 4 | 2 << 2, 3, b'w', b'e', b'b', 1 << 1 | 1, 3, 2 << 1, 5]);
-    refused(&|bytes| drop(bytes.splice(1..2, [0x83, 0])));
-    refused(&|bytes| bytes.push(0));
+    assert_eq!(
+        bytes[..9],
+        [VERSION_WITHOUT_GENERATION << 4 | 2 << 2, 3, b'w', b'e', b'b', 1 << 1 | 1, 3, 2 << 1, 5]
+    );
+    assert_rejected(&|bytes| drop(bytes.splice(1..2, [0x83, 0])));
+    assert_rejected(&|bytes| bytes.push(0));
     // An unreferenced third origin, and then a duplicate origin.
-    refused(&|bytes| drop(bytes.splice(7..9, [2 << 1 | 1, 5, 3 << 1, 1])));
-    refused(&|bytes| drop(bytes.splice(7..9, [1 << 1, 3])));
+    assert_rejected(&|bytes| drop(bytes.splice(7..9, [2 << 1 | 1, 5, 3 << 1, 1])));
+    assert_rejected(&|bytes| drop(bytes.splice(7..9, [1 << 1, 3])));
     // A revocation must be complete.
-    refused(&|bytes| bytes[0] |= 1);
+    assert_rejected(&|bytes| bytes[0] |= 1);
 }
 
 #[test]
-fn a_count_is_no_reason_to_allocate() {
-    let mut session = Session::new(birth(origin(1, 3)));
+fn huge_member_count_does_not_allocate() {
+    let mut session = Session::new(creation_metadata(origin(1, 3)));
     let mut body = Body::default();
     body.sets.insert("s".into(), crate::session::Members::new());
     session.merge(session.fragment(body));
@@ -266,22 +272,24 @@ fn a_count_is_no_reason_to_allocate() {
 }
 
 #[test]
-fn a_session_in_use_is_changed_by_an_excerpt() {
-    let (here, there) = (origin(1, 3), origin(2, 5));
-    let mut session = Session::new(birth(here));
+fn logged_in_session_uses_an_excerpt_unless_the_origin_is_new() {
+    let creator = origin(1, 3);
+    let writer = origin(2, 5);
+    let mut session = Session::new(creation_metadata(creator));
     let auth = AuthBlock { principal: "ada".into(), ..AuthBlock::default() };
-    let write = |seq| (Dot { origin: there, seq }, (CREATED_MS + seq) << 16);
-    let ((dot, hlc), mut body) = (write(1), Body::default());
+    let write = |seq| (Dot { origin: writer, seq }, (CREATED_MS + seq) << 16);
+    let (dot, hlc) = write(1);
+    let mut body = Body::default();
     body.auth = Register::default().write(dot, hlc, Some(auth));
-    body.ids = body.ids.rotate(dot, Stamp { hlc, origin: there }, SecretHash([7; 16]), 0, CREATED_MS);
-    body.attributes.insert("cart".into(), Register::default().write(dot, hlc, value(9)));
+    body.ids = body.ids.rotate(dot, Stamp { hlc, origin: writer }, SecretHash([7; 16]), 0, CREATED_MS);
+    body.attributes.insert("cart".into(), Register::default().write(dot, hlc, value_with_len(9)));
     session.merge(session.fragment(body));
     let (dot, hlc) = write(2);
-    let cart = session.body().unwrap().attributes["cart"].write(dot, hlc, value(5));
+    let cart = session.body().unwrap().attributes["cart"].write(dot, hlc, value_with_len(5));
     let fragment = session.fragment(Body { attributes: [("cart".into(), cart)].into(), ..Body::default() });
-    assert!(excerpt::take_for(&session.encode(), &fragment, &LIMITS).unwrap().is_some());
+    assert!(excerpt::decode_for_merge(&session.encode(), &fragment, &LIMITS).unwrap().is_some());
     // A new origin must be added to the origin table, which needs the whole session.
-    let cart = Register::default().write(Dot { origin: origin(3, 1), seq: 1 }, hlc, value(5));
+    let cart = Register::default().write(Dot { origin: origin(3, 1), seq: 1 }, hlc, value_with_len(5));
     let fragment = session.fragment(Body { attributes: [("cart".into(), cart)].into(), ..Body::default() });
-    assert!(excerpt::take_for(&session.encode(), &fragment, &LIMITS).unwrap().is_none());
+    assert!(excerpt::decode_for_merge(&session.encode(), &fragment, &LIMITS).unwrap().is_none());
 }

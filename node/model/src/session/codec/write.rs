@@ -8,7 +8,7 @@ use crate::session::varint;
 
 /// The largest buffer that a thread keeps for reuse, in bytes. A larger record keeps the buffer that it was
 /// written to, because copying it would take as long as the rest of the write.
-const SPARE_BYTES_MAX: usize = 8 << 10;
+const SPARE_BUFFER_BYTES_MAX: usize = 8 << 10;
 
 thread_local! {
     /// The thread's reusable encoding buffer. Records are long-lived, and shrinking oversized buffers would
@@ -19,62 +19,62 @@ thread_local! {
 
 /// An output buffer for encoding a record.
 pub(super) struct Writer {
-    pub(super) out: Vec<u8>,
+    pub(super) buffer: Vec<u8>,
 }
 
 impl Writer {
     /// Creates a writer with room for at least `capacity` bytes.
-    pub(super) fn new(bytes: usize) -> Self {
-        if bytes > SPARE_BYTES_MAX {
-            return Self { out: Vec::with_capacity(bytes) };
+    pub(super) fn new(capacity: usize) -> Self {
+        if capacity > SPARE_BUFFER_BYTES_MAX {
+            return Self { buffer: Vec::with_capacity(capacity) };
         }
-        let mut out = SPARE.take();
-        out.clear();
-        out.reserve(bytes);
-        Self { out }
+        let mut buffer = SPARE.take();
+        buffer.clear();
+        buffer.reserve(capacity);
+        Self { buffer }
     }
 
     /// Returns the written bytes in an allocation of their exact size.
     pub(super) fn finish(mut self) -> Bytes {
-        if self.out.capacity() > SPARE_BYTES_MAX {
-            return std::mem::take(&mut self.out).into_boxed_slice().into();
+        if self.buffer.capacity() > SPARE_BUFFER_BYTES_MAX {
+            return std::mem::take(&mut self.buffer).into_boxed_slice().into();
         }
-        Bytes::copy_from_slice(&self.out)
+        Bytes::copy_from_slice(&self.buffer)
     }
 
-    pub(super) fn byte(&mut self, byte: u8) {
-        self.out.push(byte);
+    pub(super) fn write_byte(&mut self, byte: u8) {
+        self.buffer.push(byte);
     }
 
-    pub(super) fn varint(&mut self, number: u64) {
-        varint::put(&mut self.out, number);
+    pub(super) fn write_varint(&mut self, number: u64) {
+        varint::write_varint(&mut self.buffer, number);
     }
 
-    pub(super) fn raw(&mut self, bytes: &[u8]) {
-        self.out.extend_from_slice(bytes);
+    pub(super) fn write_raw(&mut self, bytes: &[u8]) {
+        self.buffer.extend_from_slice(bytes);
     }
 
     /// Writes `bytes` with a length prefix.
-    pub(super) fn bytes(&mut self, bytes: &[u8]) {
-        self.varint(bytes.len() as u64);
-        self.raw(bytes);
+    pub(super) fn write_prefixed_bytes(&mut self, bytes: &[u8]) {
+        self.write_varint(bytes.len() as u64);
+        self.write_raw(bytes);
     }
 
     /// Writes an entry's name with a length prefix. The lowest bit of the prefix says whether another entry
     /// follows.
-    pub(super) fn name(&mut self, name: &str, more: bool) {
-        self.varint((name.len() as u64) << 1 | u64::from(more));
-        self.raw(name.as_bytes());
+    pub(super) fn write_name(&mut self, name: &str, has_more: bool) {
+        self.write_varint((name.len() as u64) << 1 | u64::from(has_more));
+        self.write_raw(name.as_bytes());
     }
 
     /// Writes an HLC timestamp as milliseconds since `base_ms`. If its counter is not 0, the lowest bit is
     /// set and the counter follows.
-    pub(super) fn hlc(&mut self, hlc: u64, base_ms: u64) {
-        let after_ms = (hlc >> 16).wrapping_sub(base_ms) & super::WALL_MASK;
+    pub(super) fn write_hlc(&mut self, hlc: u64, base_ms: u64) {
+        let offset_ms = (hlc >> 16).wrapping_sub(base_ms) & super::WALL_MS_MASK;
         let counter = hlc & 0xffff;
-        self.varint(after_ms << 1 | u64::from(counter != 0));
+        self.write_varint(offset_ms << 1 | u64::from(counter != 0));
         if counter != 0 {
-            self.varint(counter);
+            self.write_varint(counter);
         }
     }
 }
@@ -83,8 +83,8 @@ impl Drop for Writer {
     fn drop(&mut self) {
         // A capacity of 0 means that `finish` took the buffer. Storing the empty one would discard the
         // thread's reusable buffer.
-        if (1..=SPARE_BYTES_MAX).contains(&self.out.capacity()) {
-            SPARE.set(std::mem::take(&mut self.out));
+        if (1..=SPARE_BUFFER_BYTES_MAX).contains(&self.buffer.capacity()) {
+            SPARE.set(std::mem::take(&mut self.buffer));
         }
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::session::epoch::covers;
-use crate::session::history::{CREATED_MS, birth, merged, origin};
+use crate::session::history::{CREATED_MS, creation_metadata, merge_all, origin};
 use crate::session::{
     AuthBlock, Body, Counter, Dot, Liveness, Presence, PrincipalEpoch, Register, Revocation, Session, Stamp,
     Value, ValueKind, VersionVector,
@@ -16,27 +16,28 @@ fn dot(replica: u16, seq: u64) -> Dot {
     Dot { origin: origin(replica, 1), seq }
 }
 
-fn value(text: &'static str) -> Option<Value> {
+fn text_value(text: &'static str) -> Option<Value> {
     Some(Value { kind: ValueKind::Text, bytes: Bytes::from_static(text.as_bytes()) })
 }
 
-fn joined<T: Clone>(a: &T, b: &T, merge: impl Fn(&mut T, T)) -> T {
+fn merge_pair<T: Clone>(a: &T, b: &T, merge: impl Fn(&mut T, T)) -> T {
     let mut joined = a.clone();
     merge(&mut joined, b.clone());
     joined
 }
 
-fn session() -> Session {
-    Session::new(birth(origin(1, 1)))
+fn new_session() -> Session {
+    Session::new(creation_metadata(origin(1, 1)))
 }
 
 #[test]
-fn a_fragment_leaves_the_other_names_alone() {
-    let mut full = session();
+fn fragment_does_not_affect_other_entries() {
+    let mut full = new_session();
     for (seq, name) in ["a", "b", "c"].into_iter().enumerate() {
         let mut body = Body::default();
         let dot = dot(1, seq as u64 + 1);
-        body.attributes.insert(name.into(), Register::default().write(dot, CREATED_MS << 16, value("1")));
+        body.attributes
+            .insert(name.into(), Register::default().write(dot, CREATED_MS << 16, text_value("1")));
         body.sets.entry("set".into()).or_default().insert(name.into(), Presence::default().add(dot));
         full.merge(full.fragment(body));
     }
@@ -50,44 +51,45 @@ fn a_fragment_leaves_the_other_names_alone() {
 }
 
 #[test]
-fn a_value_beats_a_concurrent_removal_and_then_the_highest_stamp_wins() {
-    let start = Register::default().write(dot(1, 1), 10, value("old"));
+fn value_wins_over_concurrent_removal_then_highest_timestamp_wins() {
+    let start = Register::default().write(dot(1, 1), 10, text_value("old"));
     let removed = start.write(dot(2, 1), 99, None);
-    let low = start.write(dot(1, 2), 20, value("low"));
-    let high = start.write(dot(3, 1), 30, value("high"));
-    let all = joined(&joined(&removed, &low, Register::merge), &high, Register::merge);
-    assert_eq!(all.value(), value("high").as_ref());
+    let low = start.write(dot(1, 2), 20, text_value("low"));
+    let high = start.write(dot(3, 1), 30, text_value("high"));
+    let all = merge_pair(&merge_pair(&removed, &low, Register::merge), &high, Register::merge);
+    assert_eq!(all.value(), text_value("high").as_ref());
     assert_eq!(all.writes().len(), 3, "the losers stay visible until the next write");
     let next = all.write(dot(2, 2), 31, None);
-    assert_eq!(joined(&all, &next, Register::merge), next);
+    assert_eq!(merge_pair(&all, &next, Register::merge), next);
     assert_eq!(next.value(), None);
 }
 
 #[test]
-fn equal_times_are_decided_by_the_origin() {
-    let one = Register::default().write(dot(1, 1), 10, value("one"));
-    let two = Register::default().write(dot(2, 1), 10, value("two"));
-    assert_eq!(joined(&one, &two, Register::merge).value(), value("two").as_ref());
-    assert_eq!(joined(&two, &one, Register::merge).value(), value("two").as_ref());
+fn origin_breaks_timestamp_ties() {
+    let one = Register::default().write(dot(1, 1), 10, text_value("one"));
+    let two = Register::default().write(dot(2, 1), 10, text_value("two"));
+    assert_eq!(merge_pair(&one, &two, Register::merge).value(), text_value("two").as_ref());
+    assert_eq!(merge_pair(&two, &one, Register::merge).value(), text_value("two").as_ref());
 }
 
 #[test]
 fn a_removal_that_arrives_before_its_value_still_removes_it() {
-    let added = Register::default().write(dot(1, 1), 10, value("1"));
+    let added = Register::default().write(dot(1, 1), 10, text_value("1"));
     let removed = added.write(dot(2, 1), 11, None);
-    assert_eq!(joined(&removed, &added, Register::merge), removed);
+    assert_eq!(merge_pair(&removed, &added, Register::merge), removed);
     let present = Presence::default().add(dot(1, 1));
     let absent = present.remove();
-    assert!(!joined(&absent, &present, Presence::merge).is_present());
-    assert!(!joined(&Presence::default(), &absent, Presence::merge).is_present());
+    assert!(!merge_pair(&absent, &present, Presence::merge).is_present());
+    assert!(!merge_pair(&Presence::default(), &absent, Presence::merge).is_present());
 }
 
 #[test]
-fn an_addition_beats_a_removal_that_had_not_seen_it() {
+fn addition_wins_over_concurrent_removal() {
     let start = Presence::default().add(dot(1, 1));
-    let (again, removed) = (start.add(dot(2, 1)), start.remove());
-    assert!(joined(&removed, &again, Presence::merge).is_present());
-    assert!(joined(&again, &removed, Presence::merge).is_present());
+    let again = start.add(dot(2, 1));
+    let removed = start.remove();
+    assert!(merge_pair(&removed, &again, Presence::merge).is_present());
+    assert!(merge_pair(&again, &removed, Presence::merge).is_present());
 }
 
 #[test]
@@ -97,58 +99,58 @@ fn concurrent_logins_resolve_to_the_lower_privilege_and_never_mix() {
     };
     let guest = Register::default().write(dot(1, 1), 10, login("guest", 1));
     let admin = Register::default().write(dot(2, 1), 20, login("admin", 3));
-    let both = joined(&admin, &guest, Register::merge);
+    let both = merge_pair(&admin, &guest, Register::merge);
     let winner = both.lowest_privilege().and_then(|write| write.value.clone());
     assert_eq!(winner, login("guest", 1));
     let gone = Register::default().write(dot(3, 1), 5, None);
-    assert_eq!(joined(&both, &gone, Register::merge).lowest_privilege().unwrap().value, None);
+    assert_eq!(merge_pair(&both, &gone, Register::merge).lowest_privilege().unwrap().value, None);
 }
 
 #[test]
-fn a_new_incarnation_keeps_what_a_forgotten_one_had_sent() {
+fn write_after_restart_does_not_hide_a_write_lost_in_the_crash() {
     // The first incarnation replicated writes 1 and 2, and then lost write 2 in a crash.
-    let base = Register::default().write(dot(1, 1), 10, value("base"));
-    let forgotten = base.write(dot(1, 2), 20, value("acknowledged"));
+    let base = Register::default().write(dot(1, 1), 10, text_value("base"));
+    let forgotten = base.write(dot(1, 2), 20, text_value("acknowledged"));
     let reborn = Dot { origin: origin(1, 2), seq: 1 };
-    let after = base.write(reborn, 30, value("new"));
-    let all = joined(&forgotten, &after, Register::merge);
+    let after = base.write(reborn, 30, text_value("new"));
+    let all = merge_pair(&forgotten, &after, Register::merge);
     assert_eq!(all.writes().len(), 2);
-    assert_eq!(joined(&after, &forgotten, Register::merge), all);
+    assert_eq!(merge_pair(&after, &forgotten, Register::merge), all);
 }
 
 #[test]
-fn counters_add_up_across_replicas_and_starts() {
+fn counters_add_up_across_replicas_and_restarts() {
     let shared = Counter::default().add(origin(1, 1), 100).unwrap();
     let up = shared.add(origin(2, 1), 7).unwrap();
     let down = shared.add(origin(1, 2), -8).unwrap();
-    let all = joined(&joined(&shared, &up, Counter::merge), &down, Counter::merge);
+    let all = merge_pair(&merge_pair(&shared, &up, Counter::merge), &down, Counter::merge);
     assert_eq!(all.value(), 99);
-    assert_eq!(joined(&all, &up, Counter::merge).value(), 99);
+    assert_eq!(merge_pair(&all, &up, Counter::merge).value(), 99);
 }
 
 #[test]
-fn a_counter_ends_at_its_limits() {
+fn counter_rejects_share_overflow_and_clamps_its_sum() {
     let full = Counter::default().add(origin(1, 1), i64::MAX).unwrap();
     assert!(full.add(origin(1, 1), 1).is_err());
-    let more = joined(&full, &full.add(origin(2, 1), i64::MAX).unwrap(), Counter::merge);
+    let more = merge_pair(&full, &full.add(origin(2, 1), i64::MAX).unwrap(), Counter::merge);
     assert_eq!(more.value(), i64::MAX);
     assert!(Counter::default().add(origin(1, 1), i64::MIN).is_err());
 }
 
 #[test]
 fn revocation_drops_the_content_and_needs_no_full_state() {
-    let live = session();
+    let live = new_session();
     let stamp = Stamp { hlc: 1, origin: origin(2, 1) };
     let revoked = live.revoked(Revocation { stamp, seq: 3, reason: "logout".into() });
-    assert_eq!(merged([live.clone(), revoked.clone()]), revoked);
-    assert_eq!(merged([revoked.clone(), live.fragment(Body::default())]), revoked);
+    assert_eq!(merge_all([live.clone(), revoked.clone()]), revoked);
+    assert_eq!(merge_all([revoked.clone(), live.fragment(Body::default())]), revoked);
     assert_eq!(revoked.expires_at_ms(), live.birth.absolute_deadline_ms);
     assert_eq!(revoked.liveness(u64::MAX), Liveness::Revoked);
 }
 
 #[test]
 fn a_session_is_live_until_its_idle_or_absolute_deadline() {
-    let mut session = session();
+    let mut session = new_session();
     let idle_end_ms = CREATED_MS + session.birth.idle_timeout_ms;
     assert_eq!(session.expires_at_ms(), idle_end_ms);
     assert_eq!(session.liveness(idle_end_ms - 1), Liveness::Live);
@@ -160,39 +162,39 @@ fn a_session_is_live_until_its_idle_or_absolute_deadline() {
 }
 
 #[test]
-fn the_idle_time_out_that_was_set_last_holds_shorter_and_longer() {
-    let born = session();
+fn latest_idle_timeout_wins_whether_shorter_or_longer() {
+    let initial = new_session();
     let set = |state: &Session, dot: Dot, after_ms: u64, timeout_ms: u64| {
         let register = &state.body().unwrap().idle_timeout_ms;
         let idle_timeout_ms = register.write(dot, (CREATED_MS + after_ms) << 16, Some(timeout_ms));
         let last_seen_ms = CREATED_MS + after_ms;
-        joined(
+        merge_pair(
             state,
             &state.fragment(Body { last_seen_ms, idle_timeout_ms, ..Body::default() }),
             Session::merge,
         )
     };
-    let short = set(&born, dot(1, 1), 10, 2_000);
+    let short = set(&initial, dot(1, 1), 10, 2_000);
     assert_eq!((short.idle_timeout_ms(), short.expires_at_ms()), (2_000, CREATED_MS + 2_010));
     let long = set(&short, dot(2, 1), 20, 9_000_000);
     assert_eq!(long.expires_at_ms(), CREATED_MS + 9_000_020, "longer than at its birth");
-    let race = joined(&set(&short, dot(3, 1), 30, 5_000), &long, Session::merge);
+    let race = merge_pair(&set(&short, dot(3, 1), 30, 5_000), &long, Session::merge);
     assert_eq!(race.expires_at_ms(), CREATED_MS + 5_030, "of two at the same time the later one");
     let longest = set(&long, dot(1, 2), 40, u64::MAX);
-    assert_eq!(longest.expires_at_ms(), born.birth.absolute_deadline_ms);
+    assert_eq!(longest.expires_at_ms(), initial.birth.absolute_deadline_ms);
 }
 
 #[test]
 fn a_partial_record_is_never_live() {
-    let partial = session().fragment(Body { last_seen_ms: CREATED_MS, ..Body::default() });
+    let partial = new_session().fragment(Body { last_seen_ms: CREATED_MS, ..Body::default() });
     assert_eq!(partial.liveness(CREATED_MS), Liveness::Partial);
     assert_eq!(partial.liveness(CREATED_MS + 3_600_000), Liveness::Partial);
     assert_eq!(partial.liveness(partial.birth.absolute_deadline_ms), Liveness::Expired);
-    assert_eq!(merged([partial, session()]).liveness(CREATED_MS), Liveness::Live);
+    assert_eq!(merge_all([partial, new_session()]).liveness(CREATED_MS), Liveness::Live);
 }
 
 #[test]
-fn logging_out_everywhere_ends_logins_that_had_not_seen_it() {
+fn global_logout_ends_logins_that_had_not_seen_it() {
     let mut epoch = PrincipalEpoch::default();
     assert!(epoch.covers(&VersionVector::new()));
     let before = epoch.vector().clone();
@@ -208,15 +210,15 @@ fn logging_out_everywhere_ends_logins_that_had_not_seen_it() {
 }
 
 #[test]
-fn nothing_secret_is_shown_for_debugging() {
+fn debug_output_hides_user_data() {
     let auth = AuthBlock {
         principal: "alice".into(),
         csrf_secret: Bytes::from_static(b"hush"),
         ..AuthBlock::default()
     };
-    let mut session = session();
+    let mut session = new_session();
     let mut body = Body { auth: Register::default().write(dot(1, 1), 1, Some(auth)), ..Body::default() };
-    body.attributes.insert("card".into(), Register::default().write(dot(1, 1), 1, value("4711")));
+    body.attributes.insert("card".into(), Register::default().write(dot(1, 1), 1, text_value("4711")));
     body.sets.entry("devices".into()).or_default().insert("phone".into(), Presence::default().add(dot(1, 1)));
     session.merge(session.fragment(body));
     let shown = format!("{session:?}");

@@ -7,13 +7,18 @@ use std::fmt::Debug;
 use proptest::prelude::*;
 use proptest::test_runner::TestCaseResult;
 
-use super::history::{self, World, history, is_revoked, living_history, merged};
+use super::history::{self, ReplicaSimulation, any_history, any_live_history, is_revoked, merge_all};
 use super::{
-    Birth, Body, Counter, DecodeLimits, Liveness, Presence, Register, Replays, Revocation, Root, Session,
-    SessionView,
+    Body, Counter, CreationMetadata, DecodeLimits, Liveness, Presence, Register, Replays, Revocation,
+    Session, SessionState, SessionView,
 };
 
-fn lawful<T: Clone + PartialEq + Debug>(a: &T, b: &T, c: &T, merge: impl Fn(&mut T, T)) -> TestCaseResult {
+fn check_merge_laws<T: Clone + PartialEq + Debug>(
+    a: &T,
+    b: &T,
+    c: &T,
+    merge: impl Fn(&mut T, T),
+) -> TestCaseResult {
     let join = |a: &T, b: &T| {
         let mut joined = a.clone();
         merge(&mut joined, b.clone());
@@ -27,93 +32,95 @@ fn lawful<T: Clone + PartialEq + Debug>(a: &T, b: &T, c: &T, merge: impl Fn(&mut
     Ok(())
 }
 
-fn three(world: &World, picks: &[prop::sample::Index; 3]) -> [Session; 3] {
-    let all = world.all();
+fn pick_three_sessions(world: &ReplicaSimulation, picks: &[prop::sample::Index; 3]) -> [Session; 3] {
+    let all = world.states_and_fragments();
     std::array::from_fn(|i| picks[i].get(&all).clone())
 }
 
 /// Extracts the same field from the bodies of three sessions, and uses the default value where it is missing.
-fn part<T: Default>(of: &[Session; 3], get: impl Fn(&Body) -> Option<T>) -> [T; 3] {
-    std::array::from_fn(|i| of[i].body().and_then(&get).unwrap_or_default())
+fn extract_field<T: Default>(sessions: &[Session; 3], get: impl Fn(&Body) -> Option<T>) -> [T; 3] {
+    std::array::from_fn(|i| sessions[i].body().and_then(&get).unwrap_or_default())
 }
 
-fn limited_births() -> impl Strategy<Value = Birth> {
+fn small_creation_metadata() -> impl Strategy<Value = CreationMetadata> {
     let times = (0..4_u64, 0..4_u64, 0..4_u64, 1..3_u16);
-    ("[ab]", times).prop_map(|(namespace, (hlc, absolute_deadline_ms, idle_timeout_ms, id))| Birth {
-        namespace: namespace.as_str().into(),
-        created: super::Stamp { hlc, origin: history::origin(id, 1) },
-        absolute_deadline_ms,
-        idle_timeout_ms,
-        generation: super::Generation::NONE,
-        tag: 0,
+    ("[ab]", times).prop_map(|(namespace, (hlc, absolute_deadline_ms, idle_timeout_ms, id))| {
+        CreationMetadata {
+            namespace: namespace.as_str().into(),
+            created: super::Stamp { hlc, origin: history::origin(id, 1) },
+            absolute_deadline_ms,
+            idle_timeout_ms,
+            generation: super::Generation::NONE,
+            tag: 0,
+        }
     })
 }
 
 proptest! {
     #[test]
-    fn merging_generations_is_a_join(
-        history in history(),
+    fn merge_across_generations_obeys_crdt_laws(
+        history in any_history(),
         picks in any::<[prop::sample::Index; 3]>(),
-        births in [limited_births(), limited_births(), limited_births()],
+        births in [small_creation_metadata(), small_creation_metadata(), small_creation_metadata()],
         generations in [(0..2_u64, 0..3_u32), (0..2_u64, 0..3_u32), (0..2_u64, 0..3_u32)],
     ) {
-        let mut of = three(&World::run(&history), &picks);
+        let mut of = pick_three_sessions(&ReplicaSimulation::run(&history), &picks);
         for ((session, birth), (epoch, renewal)) in of.iter_mut().zip(births).zip(generations) {
-            session.birth = Birth { generation: super::Generation { epoch, renewal }, ..birth };
+            session.birth = CreationMetadata { generation: super::Generation { epoch, renewal }, ..birth };
         }
         let [a, b, c] = of;
-        lawful(&a, &b, &c, Session::merge)?;
+        check_merge_laws(&a, &b, &c, Session::merge)?;
     }
 
     #[test]
-    fn merging_sessions_is_a_join(history in history(), picks in any::<[prop::sample::Index; 3]>()) {
-        let [a, b, c] = three(&World::run(&history), &picks);
-        lawful(&a, &b, &c, Session::merge)?;
+    fn session_merge_obeys_crdt_laws(history in any_history(), picks in any::<[prop::sample::Index; 3]>()) {
+        let [a, b, c] = pick_three_sessions(&ReplicaSimulation::run(&history), &picks);
+        check_merge_laws(&a, &b, &c, Session::merge)?;
     }
 
     #[test]
-    fn merging_each_part_is_a_join(history in living_history(), picks in any::<[prop::sample::Index; 3]>()) {
-        let of = three(&World::run(&history), &picks);
-        let [a, b, c] = part(&of, |body| Some(body.clone()));
-        lawful(&a, &b, &c, Body::merge)?;
-        let [a, b, c] = part(&of, |body| Some(body.ids.clone()));
-        lawful(&a, &b, &c, Register::merge)?;
-        let [a, b, c] = part(&of, |body| Some(body.replays.clone()));
-        lawful(&a, &b, &c, Replays::merge)?;
-        let [a, b, c] = part(&of, |body| Some(body.idle_timeout_ms.clone()));
-        lawful(&a, &b, &c, Register::merge)?;
-        let [a, b, c] = part(&of, |body| Some(body.auth.clone()));
-        lawful(&a, &b, &c, Register::merge)?;
-        let [a, b, c] = part(&of, |body| body.attributes.get("a").cloned());
-        lawful(&a, &b, &c, Register::merge)?;
-        let [a, b, c] = part(&of, |body| body.counters.get("a").cloned());
-        lawful(&a, &b, &c, Counter::merge)?;
-        let [a, b, c] = part(&of, |body| body.sets.get("a")?.get(b"x".as_slice()).cloned());
-        lawful(&a, &b, &c, Presence::merge)?;
+    fn merge_of_each_field_obeys_crdt_laws(history in any_live_history(), picks in any::<[prop::sample::Index; 3]>()) {
+        let of = pick_three_sessions(&ReplicaSimulation::run(&history), &picks);
+        let [a, b, c] = extract_field(&of, |body| Some(body.clone()));
+        check_merge_laws(&a, &b, &c, Body::merge)?;
+        let [a, b, c] = extract_field(&of, |body| Some(body.ids.clone()));
+        check_merge_laws(&a, &b, &c, Register::merge)?;
+        let [a, b, c] = extract_field(&of, |body| Some(body.replays.clone()));
+        check_merge_laws(&a, &b, &c, Replays::merge)?;
+        let [a, b, c] = extract_field(&of, |body| Some(body.idle_timeout_ms.clone()));
+        check_merge_laws(&a, &b, &c, Register::merge)?;
+        let [a, b, c] = extract_field(&of, |body| Some(body.auth.clone()));
+        check_merge_laws(&a, &b, &c, Register::merge)?;
+        let [a, b, c] = extract_field(&of, |body| body.attributes.get("a").cloned());
+        check_merge_laws(&a, &b, &c, Register::merge)?;
+        let [a, b, c] = extract_field(&of, |body| body.counters.get("a").cloned());
+        check_merge_laws(&a, &b, &c, Counter::merge)?;
+        let [a, b, c] = extract_field(&of, |body| body.sets.get("a")?.get(b"x".as_slice()).cloned());
+        check_merge_laws(&a, &b, &c, Presence::merge)?;
     }
 
     #[test]
-    fn a_register_merges_as_its_crdt_joins(history in living_history()) {
-        let all = World::run(&history).all();
+    fn register_fast_path_matches_full_crdt_merge(history in any_live_history()) {
+        let all = ReplicaSimulation::run(&history).states_and_fragments();
         let registers: Vec<_> =
             all.iter().filter_map(|session| session.body()?.attributes.get("a").cloned()).collect();
         for held in &registers {
             for other in registers.iter().filter(|other| !other.is_empty() && !held.is_empty()) {
                 let (mut merged, mut joined) = (held.clone(), held.clone());
                 merged.merge(other.clone());
-                joined.join(other.clone());
+                joined.merge_via_crdt(other.clone());
                 prop_assert_eq!(merged, joined);
             }
         }
     }
 
     #[test]
-    fn merging_births_is_a_join(a in limited_births(), b in limited_births(), c in limited_births()) {
-        lawful(&a, &b, &c, Birth::merge)?;
+    fn creation_metadata_merge_obeys_crdt_laws(a in small_creation_metadata(), b in small_creation_metadata(), c in small_creation_metadata()) {
+        check_merge_laws(&a, &b, &c, CreationMetadata::merge)?;
     }
 
     #[test]
-    fn no_deadline_ever_grows(a in limited_births(), b in limited_births()) {
+    fn merge_never_extends_a_deadline(a in small_creation_metadata(), b in small_creation_metadata()) {
         let mut merged = a.clone();
         merged.merge(b.clone());
         prop_assert!(merged.absolute_deadline_ms <= a.absolute_deadline_ms.min(b.absolute_deadline_ms));
@@ -121,49 +128,49 @@ proptest! {
     }
 
     #[test]
-    fn merging_revocations_is_a_join(stamps in any::<[(u8, u8); 3]>()) {
+    fn revocation_merge_obeys_crdt_laws(stamps in any::<[(u8, u8); 3]>()) {
         let [a, b, c] = stamps.map(|(hlc, id)| Revocation {
             stamp: super::Stamp { hlc: hlc.into(), origin: history::origin(id.into(), 1) },
             seq: hlc.into(),
             reason: format!("{id}").as_str().into(),
         });
-        lawful(&a, &b, &c, Revocation::merge)?;
+        check_merge_laws(&a, &b, &c, Revocation::merge)?;
         let mut first = a.clone();
         first.merge(b.clone());
         prop_assert_eq!(first.stamp, a.stamp.min(b.stamp));
     }
 
     #[test]
-    fn replicas_meet_without_losing_a_write(history in history(), order in any::<u64>()) {
-        let world = World::run(&history);
-        let states = merged(world.states.clone());
+    fn replicas_converge_without_losing_writes(history in any_history(), order in any::<u64>()) {
+        let world = ReplicaSimulation::run(&history);
+        let states = merge_all(world.states.clone());
         let mut fragments = world.fragments.clone();
         // Shuffle the fragments, because they must not depend on causal delivery.
         fragments.sort_by_key(|fragment| xxhash_rust::xxh3::xxh3_64_with_seed(&fragment.encode(), order));
         let mut twice = fragments.clone();
         twice.reverse();
-        prop_assert_eq!(&merged(fragments.iter().cloned()), &states);
-        prop_assert_eq!(&merged(fragments.into_iter().chain(twice)), &states);
+        prop_assert_eq!(&merge_all(fragments.iter().cloned()), &states);
+        prop_assert_eq!(&merge_all(fragments.into_iter().chain(twice)), &states);
         prop_assert!(states.complete);
     }
 
     #[test]
-    fn revoked_is_for_ever(history in history(), now_ms in any::<u64>()) {
-        let world = World::run(&history);
+    fn revocation_is_permanent(history in any_history(), now_ms in any::<u64>()) {
+        let world = ReplicaSimulation::run(&history);
         let first = world.fragments.iter().filter_map(|fragment| match &fragment.root {
-            Root::Revoked(revocation) => Some(revocation.stamp),
-            Root::Live(_) => None,
+            SessionState::Revoked(revocation) => Some(revocation.stamp),
+            SessionState::Live(_) => None,
         }).min();
-        let all = merged(world.all());
+        let all = merge_all(world.states_and_fragments());
         match (&all.root, first) {
-            (Root::Revoked(revocation), Some(first)) => {
+            (SessionState::Revoked(revocation), Some(first)) => {
                 prop_assert_eq!(revocation.stamp, first);
                 prop_assert_eq!(all.liveness(now_ms), Liveness::Revoked);
             }
-            (Root::Live(_), None) => {}
+            (SessionState::Live(_), None) => {}
             _ => prop_assert!(false, "revoked if and only if someone revoked it"),
         }
-        for later in world.all() {
+        for later in world.states_and_fragments() {
             let mut after = all.clone();
             after.merge(later);
             prop_assert_eq!(is_revoked(&after), is_revoked(&all));
@@ -171,37 +178,37 @@ proptest! {
     }
 
     #[test]
-    fn what_has_lapsed_is_over_for_ever_and_keeps_nothing(history in history(), now_ms in any::<u64>()) {
-        let world = World::run(&history);
+    fn lapse_is_permanent_and_drops_all_content(history in any_history(), now_ms in any::<u64>()) {
+        let world = ReplicaSimulation::run(&history);
         let lapses = world.fragments.iter().filter_map(|fragment| fragment.body()?.lapsed);
-        let (first, all) = (lapses.min(), merged(world.all()));
+        let (first, all) = (lapses.min(), merge_all(world.states_and_fragments()));
         let Some(body) = all.body() else { return Ok(()) };
         prop_assert_eq!(body.lapsed, first);
         if let Some(first) = first {
             prop_assert_eq!(all.liveness(now_ms), Liveness::Expired);
             prop_assert_eq!(body, &Body::lapsed(body.last_seen_ms, first));
-            let uses = world.all().into_iter().filter_map(|session| Some(session.body()?.last_seen_ms));
+            let uses = world.states_and_fragments().into_iter().filter_map(|session| Some(session.body()?.last_seen_ms));
             prop_assert_eq!(Some(body.last_seen_ms), uses.max());
             let state = all.encode();
             let view = SessionView::open(&state, &DecodeLimits::default()).unwrap();
-            prop_assert_eq!(view.head(), all);
+            prop_assert_eq!(view.without_content(), all);
         }
     }
 
     #[test]
-    fn a_lapse_keeps_the_time_of_the_end(history in living_history()) {
-        for session in World::run(&history).all() {
+    fn lapse_preserves_the_expiry_time(history in any_live_history()) {
+        for session in ReplicaSimulation::run(&history).states_and_fragments() {
             let Some(body) = session.body() else { continue };
             let stamp = super::Stamp { hlc: 1, origin: history::origin(1, 1) };
             let lapsed = session.lapsed(body.last_seen_ms, stamp);
             prop_assert_eq!(lapsed.expires_at_ms(), session.expires_at_ms());
-            prop_assert_eq!(merged([session, lapsed.clone()]), lapsed);
+            prop_assert_eq!(merge_all([session, lapsed.clone()]), lapsed);
         }
     }
 
     #[test]
-    fn nothing_outlives_the_absolute_deadline(history in history()) {
-        for session in World::run(&history).all() {
+    fn nothing_outlives_the_absolute_deadline(history in any_history()) {
+        for session in ReplicaSimulation::run(&history).states_and_fragments() {
             let deadline_ms = session.birth.absolute_deadline_ms;
             prop_assert!(session.expires_at_ms() <= deadline_ms);
             let at_deadline = session.liveness(deadline_ms);

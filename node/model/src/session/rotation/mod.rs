@@ -10,7 +10,7 @@ use super::secret::SecretHash;
 use super::{Dot, Stamp};
 
 /// The maximum number of replaced IDs that a session remembers. Older IDs are treated as unknown.
-pub const REPLACED_MAX: usize = 8;
+pub const REPLACED_IDS_MAX: usize = 8;
 
 /// The longest grace period during which a replaced ID is still accepted, in milliseconds.
 pub const GRACE_MS_MAX: u64 = 600_000;
@@ -31,12 +31,12 @@ pub struct Rotation {
     /// Unix epoch. It is 0 for a rotation without a grace period.
     pub grace_ends_ms: u64,
     /// The previous IDs, newest first. There are at most [`REPLACED_IDS_MAX`].
-    pub replaced: Vec<Replaced>,
+    pub replaced: Vec<ReplacedId>,
 }
 
 /// A session ID that a rotation has replaced.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub struct Replaced {
+pub struct ReplacedId {
     /// The hash of the replaced ID's secret.
     pub secret: SecretHash,
     /// The end of the ID's grace period, in milliseconds since the Unix epoch. 0 means that the ID is no
@@ -61,16 +61,16 @@ pub enum IdVerdict {
 impl Write<Rotation> {
     /// Returns the sort key that picks the winner among concurrent rotations. The highest key wins.
     fn rank(&self) -> (Option<Stamp>, Stamp) {
-        (self.cut().filter(|_| !crate::injected_bug!(LaterRoutineBeatsLogin)), self.stamp())
+        (self.last_login_stamp().filter(|_| !crate::injected_bug!(LaterRoutineBeatsLogin)), self.stamp())
     }
 
-    fn cut(&self) -> Option<Stamp> {
+    fn last_login_stamp(&self) -> Option<Stamp> {
         self.value.as_ref().and_then(|rotation| rotation.cut)
     }
 
     /// Returns whether this rotation had no grace period, as with a login.
     #[must_use]
-    pub fn is_cut(&self) -> bool {
+    pub fn is_without_grace(&self) -> bool {
         self.value.as_ref().is_some_and(|rotation| rotation.grace_ends_ms == 0)
     }
 }
@@ -90,11 +90,11 @@ impl Register<Rotation> {
 
     /// Checks whether a presented ID is accepted at `now_ms`, in milliseconds since the Unix epoch.
     #[must_use]
-    pub fn judge(&self, shown: &SecretHash, now_ms: u64) -> IdVerdict {
-        if *shown == self.current_secret() {
+    pub fn check_id(&self, presented: &SecretHash, now_ms: u64) -> IdVerdict {
+        if *presented == self.current_secret() {
             return IdVerdict::Current;
         }
-        match self.accepted_until_ms(shown) {
+        match self.accepted_until_ms(presented) {
             None => IdVerdict::Unknown,
             Some(until_ms) if now_ms < until_ms => IdVerdict::Alias,
             Some(_) if crate::injected_bug!(ReplacedIdIsAccepted) => IdVerdict::Alias,
@@ -107,20 +107,21 @@ impl Register<Rotation> {
     #[must_use]
     pub fn rotate(&self, dot: Dot, stamp: Stamp, secret: SecretHash, grace_ms: u64, now_ms: u64) -> Self {
         let grace_ends_ms = if grace_ms == 0 { 0 } else { now_ms.saturating_add(grace_ms) };
-        let cut = self.current().and_then(Write::cut);
-        let cut = if grace_ms == 0 { Some(above(cut, stamp)) } else { cut };
-        let mut replaced = vec![Replaced { secret: self.current_secret(), accepted_until_ms: grace_ends_ms }];
+        let cut = self.current().and_then(Write::last_login_stamp);
+        let cut = if grace_ms == 0 { Some(stamp_above(cut, stamp)) } else { cut };
+        let mut replaced =
+            vec![ReplacedId { secret: self.current_secret(), accepted_until_ms: grace_ends_ms }];
         // The new write supersedes all concurrent rotations, so it must carry over their IDs and grace
         // periods.
-        for earlier in self.known() {
-            if replaced.len() < REPLACED_MAX && replaced.iter().all(|it| it.secret != earlier) {
+        for earlier in self.known_secrets() {
+            if replaced.len() < REPLACED_IDS_MAX && replaced.iter().all(|it| it.secret != earlier) {
                 let until_ms = self.accepted_until_ms(&earlier).unwrap_or_default();
                 // A rotation without a grace period also ends all earlier grace periods. Otherwise, a
                 // pre-login ID would give access to the logged-in session.
                 let is_accepted =
                     (grace_ms > 0 || crate::injected_bug!(GraceOutlivesLogin)) && now_ms < until_ms;
                 let accepted_until_ms = if is_accepted { until_ms } else { 0 };
-                replaced.push(Replaced { secret: earlier, accepted_until_ms });
+                replaced.push(ReplacedId { secret: earlier, accepted_until_ms });
             }
         }
         self.write(dot, stamp.hlc, Some(Rotation { secret, cut, grace_ends_ms, replaced }))
@@ -129,28 +130,28 @@ impl Register<Rotation> {
     /// Returns the end of a replaced ID's grace period, or `None` if the ID is unknown.
     ///
     /// A grace period is ignored if it comes from a rotation that had not seen the winner's latest login.
-    fn accepted_until_ms(&self, shown: &SecretHash) -> Option<u64> {
+    fn accepted_until_ms(&self, presented: &SecretHash) -> Option<u64> {
         let winner = self.current()?;
         // The first ID always existed, so it counts as replaced even after it has dropped off the list.
-        let mut until_ms = (*shown == SecretHash::FIRST).then_some(0);
+        let mut until_ms = (*presented == SecretHash::FIRST).then_some(0);
         for (write, rotation) in self.writes().iter().filter_map(|it| Some((it, it.value.as_ref()?))) {
-            let counts = write.cut() == winner.cut();
-            let own = (rotation.secret == *shown).then_some(rotation.grace_ends_ms);
-            let listed = rotation.replaced.iter().filter(|it| it.secret == *shown);
-            for told_ms in listed.map(|it| it.accepted_until_ms).chain(own) {
-                until_ms = until_ms.max(Some(if counts { told_ms } else { 0 }));
+            let has_seen_last_login = write.last_login_stamp() == winner.last_login_stamp();
+            let grace_as_loser = (rotation.secret == *presented).then_some(rotation.grace_ends_ms);
+            let listed = rotation.replaced.iter().filter(|it| it.secret == *presented);
+            for candidate_ms in listed.map(|it| it.accepted_until_ms).chain(grace_as_loser) {
+                until_ms = until_ms.max(Some(if has_seen_last_login { candidate_ms } else { 0 }));
             }
         }
         until_ms
     }
 
     /// Returns the hashes of all known IDs, starting with those that clients are most likely to present.
-    fn known(&self) -> Vec<SecretHash> {
+    fn known_secrets(&self) -> Vec<SecretHash> {
         let mut writes: Vec<_> = self.writes().iter().collect();
         writes.sort_by_key(|write| std::cmp::Reverse(write.rank()));
         let rotations: Vec<_> = writes.into_iter().filter_map(|write| write.value.as_ref()).collect();
-        let own = rotations.iter().map(|rotation| rotation.secret);
-        own.chain(rotations.iter().flat_map(|it| it.replaced.iter().map(|it| it.secret))).collect()
+        let newest = rotations.iter().map(|rotation| rotation.secret);
+        newest.chain(rotations.iter().flat_map(|it| it.replaced.iter().map(|it| it.secret))).collect()
     }
 }
 
@@ -158,7 +159,7 @@ impl Register<Rotation> {
 /// necessary.
 ///
 /// A concurrent routine rotation inherits the earlier cut, and must not win over the new rotation.
-fn above(earlier: Option<Stamp>, stamp: Stamp) -> Stamp {
+fn stamp_above(earlier: Option<Stamp>, stamp: Stamp) -> Stamp {
     match earlier {
         Some(cut) if cut >= stamp => Stamp { hlc: cut.hlc.saturating_add(1), ..stamp },
         _ => stamp,
@@ -168,6 +169,30 @@ fn above(earlier: Option<Stamp>, stamp: Stamp) -> Stamp {
 impl fmt::Debug for Rotation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Rotation").field("cut", &self.cut).finish_non_exhaustive()
+    }
+}
+
+#[deprecated(note = "renamed to `REPLACED_IDS_MAX`")]
+#[doc(hidden)]
+pub const REPLACED_MAX: usize = REPLACED_IDS_MAX;
+
+#[deprecated(note = "renamed to `ReplacedId`")]
+#[doc(hidden)]
+pub type Replaced = ReplacedId;
+
+impl Write<Rotation> {
+    #[deprecated(note = "renamed to `is_without_grace`")]
+    #[doc(hidden)]
+    pub fn is_cut(&self) -> bool {
+        self.is_without_grace()
+    }
+}
+
+impl Register<Rotation> {
+    #[deprecated(note = "renamed to `check_id`")]
+    #[doc(hidden)]
+    pub fn judge(&self, presented: &SecretHash, now_ms: u64) -> IdVerdict {
+        self.check_id(presented, now_ms)
     }
 }
 

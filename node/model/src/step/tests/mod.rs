@@ -1,20 +1,20 @@
 //! Tests the exact state, fragment and reply that each command produces.
 
 mod changes;
+mod import;
 mod lifecycle;
 mod limits;
-mod merge;
 mod patches;
 mod rotation;
 
 use bytes::Bytes;
 
 use super::*;
-use crate::session::{Origin, ReplicaId, Unread, Value, ValueKind};
+use crate::session::{Origin, ReplicaId, SkippedCounts, Value, ValueKind};
 
-const T0_MS: u64 = 1_800_000_000_000;
-const IDLE_MS: u64 = 200_000;
-const LIFE_MS: u64 = 3_600_000;
+const START_MS: u64 = 1_800_000_000_000;
+const IDLE_TIMEOUT_MS: u64 = 200_000;
+const ABSOLUTE_TIMEOUT_MS: u64 = 3_600_000;
 
 fn origin(replica: u16) -> Origin {
     Origin { replica: ReplicaId(replica), incarnation: 1 }
@@ -28,26 +28,31 @@ fn stamp(now_ms: u64) -> Stamp {
     Stamp { hlc: now_ms << 16, origin: origin(1) }
 }
 
-fn limits() -> SessionLimits {
-    SessionLimits { idle_timeout_ms_min: IDLE_MS, ..SessionLimits::default() }
+fn test_limits() -> SessionLimits {
+    SessionLimits { idle_timeout_ms_min: IDLE_TIMEOUT_MS, ..SessionLimits::default() }
 }
 
 /// Applies `command` as write `seq` of replica 1, at `after_ms` milliseconds after `START_MS`.
-fn at(state: Option<&Session>, seq: u64, after_ms: u64, command: &Command) -> Result<Step, StepError> {
-    let now_ms = T0_MS + after_ms;
-    let limits = limits();
+fn step_at(
+    state: Option<&Session>,
+    seq: u64,
+    after_ms: u64,
+    command: &Command,
+) -> Result<StepOutput, StepError> {
+    let now_ms = START_MS + after_ms;
+    let limits = test_limits();
     let ctx = StepContext {
         dot: dot(seq),
         stamp: stamp(now_ms),
         now_ms,
         shown: SecretHash::FIRST,
         limits: &limits,
-        unread: Unread::default(),
+        unread: SkippedCounts::default(),
     };
     step(state.cloned(), command, &ctx)
 }
 
-fn value(text: &str) -> Value {
+fn text_value(text: &str) -> Value {
     Value { kind: ValueKind::Text, bytes: Bytes::copy_from_slice(text.as_bytes()) }
 }
 
@@ -57,57 +62,57 @@ fn set_change(add: &[&'static str], remove: &[&'static str]) -> SetChange {
     SetChange { name: "set".into(), add: members(add), remove: members(remove) }
 }
 
-fn create(changes: Changes) -> Command {
+fn create_command(changes: Changes) -> Command {
     Command::Create(Create {
         namespace: "web".into(),
-        idle_timeout_ms: IDLE_MS,
-        absolute_timeout_ms: LIFE_MS,
+        idle_timeout_ms: IDLE_TIMEOUT_MS,
+        absolute_timeout_ms: ABSOLUTE_TIMEOUT_MS,
         changes,
     })
 }
 
-fn update(changes: Changes) -> Command {
+fn update_command(changes: Changes) -> Command {
     Command::Update(Update { changes, ..Update::default() })
 }
 
-fn set(name: &str, text: &str) -> Command {
-    update(Changes { set_attributes: vec![(name.into(), value(text))], ..Changes::default() })
+fn set_attribute(name: &str, text: &str) -> Command {
+    update_command(Changes { set_attributes: vec![(name.into(), text_value(text))], ..Changes::default() })
 }
 
-fn remove(name: &str) -> Command {
-    update(Changes { remove_attributes: vec![name.into()], ..Changes::default() })
+fn remove_attribute(name: &str) -> Command {
+    update_command(Changes { remove_attributes: vec![name.into()], ..Changes::default() })
 }
 
 fn add_to_counter(amount: i64) -> Command {
-    update(Changes { add_counters: vec![("n".into(), amount)], ..Changes::default() })
+    update_command(Changes { add_counters: vec![("n".into(), amount)], ..Changes::default() })
 }
 
 fn change_members(add: &[&'static str], remove: &[&'static str]) -> Command {
-    update(Changes { change_sets: vec![set_change(add, remove)], ..Changes::default() })
+    update_command(Changes { change_sets: vec![set_change(add, remove)], ..Changes::default() })
 }
 
-fn revoke(reason: &str) -> Command {
+fn revoke_command(reason: &str) -> Command {
     Command::Revoke { reason: reason.into() }
 }
 
-fn new() -> Session {
-    at(None, 1, 0, &create(Changes::default())).unwrap().state
+fn new_session() -> Session {
+    step_at(None, 1, 0, &create_command(Changes::default())).unwrap().state
 }
 
 /// Applies an update, and returns the new state and the fragment's body. Asserts that merging the fragment
 /// into a copy of the old state gives the same result.
-fn after(state: &Session, seq: u64, command: &Command) -> (Session, Body) {
-    let done = at(Some(state), seq, 1, command).unwrap();
-    assert_eq!(done.reply, Reply::Updated);
-    let fragment = done.fragment.expect("something changed");
+fn apply_update(state: &Session, seq: u64, command: &Command) -> (Session, Body) {
+    let output = step_at(Some(state), seq, 1, command).unwrap();
+    assert_eq!(output.reply, Reply::Updated);
+    let fragment = output.fragment.expect("something changed");
     assert!(!fragment.complete, "an update cannot stand for the session");
     assert_eq!(fragment.birth, state.birth);
     let mut copy = state.clone();
     copy.merge(fragment.clone());
-    assert_eq!(copy, done.state);
-    (done.state, fragment.body().unwrap().clone())
+    assert_eq!(copy, output.state);
+    (output.state, fragment.body().unwrap().clone())
 }
 
-fn body_of(session: &Session) -> &Body {
+fn session_body(session: &Session) -> &Body {
     session.body().unwrap()
 }

@@ -4,29 +4,29 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::session::codec::patch::Patch;
-use crate::session::history::{CREATED_MS, World, history, merged};
+use crate::session::history::{CREATED_MS, ReplicaSimulation, any_history, merge_all};
 use crate::session::{DecodeLimits, SessionView};
 
 /// Returns the patched record. Asserts that patching a copy and patching in place give the same bytes.
-fn applied(patch: &Patch, record: &Bytes) -> Bytes {
+fn apply_patch_both_ways(patch: &Patch, record: &Bytes) -> Bytes {
     let before = record.to_vec();
     let copied = patch.apply(record.clone());
     assert_eq!(*record, before, "a reader keeps the record as it was");
     assert_eq!(patch.apply(before.into()), copied);
-    assert_eq!(patch.patched_bytes(record), copied.len());
+    assert_eq!(patch.patched_len(record), copied.len());
     copied
 }
 
 /// Runs an update on the overwrite fast path. Returns `None` if it needs a full step.
-fn patch_of(record: &Bytes, update: &Update, ctx: &StepContext<'_>) -> Option<Overwrite> {
+fn try_patch_update(record: &Bytes, update: &Update, ctx: &StepContext<'_>) -> Option<OverwriteOutcome> {
     let command = Command::Update(update.clone());
     let view = SessionView::open(record, &DecodeLimits::default()).unwrap();
-    overwrite(view, &overwritten(&command)?, &command, ctx)
+    try_overwrite(view, &overwritten_attributes(&command)?, &command, ctx)
 }
 
-fn updates() -> impl Strategy<Value = Update> {
+fn any_update() -> impl Strategy<Value = Update> {
     let name = prop_oneof![9 => Just("a"), 9 => Just("b"), 1 => Just("")].prop_map(Name::from);
-    let text = prop_oneof![0..5_usize, 4_000..5_000_usize].prop_map(|bytes| value(&"x".repeat(bytes)));
+    let text = prop_oneof![0..5_usize, 4_000..5_000_usize].prop_map(|bytes| text_value(&"x".repeat(bytes)));
     let idle_timeout_ms = prop::option::weighted(0.2, prop_oneof![Just(1_800_000), Just(600_000)]);
     let parts = (prop::collection::vec((name, text), 0..3), any::<[bool; 2]>(), idle_timeout_ms);
     parts.prop_map(|(set_attributes, [touch, exact_deadline], idle_timeout_ms)| {
@@ -37,27 +37,27 @@ fn updates() -> impl Strategy<Value = Update> {
 
 proptest! {
     #[test]
-    fn an_update_is_patched_as_it_is_stepped(
-        history in history(),
-        updates in prop::collection::vec((updates(), 1..4_u16, 0..2_000_000_u64), 1..12),
+    fn patched_update_matches_full_step(
+        history in any_history(),
+        updates in prop::collection::vec((any_update(), 1..4_u16, 0..2_000_000_u64), 1..12),
         attributes_max in 2..6_usize,
     ) {
         let limits = &SessionLimits { attributes_max, value_bytes_max: 4_900, ..SessionLimits::default() };
-        let mut state = merged(World::run(&history).all());
+        let mut state = merge_all(ReplicaSimulation::run(&history).states_and_fragments());
         for (seq, (update, replica, after_ms)) in (120..).zip(updates) {
             let (origin, now_ms, record) = (origin(replica), CREATED_MS + after_ms, state.encode());
             let (dot, stamp) = (Dot { origin, seq }, Stamp { hlc: now_ms << 16 | (seq % 2), origin });
             let current = state.body().filter(|_| seq % 7 > 0).map(|body| body.ids.current_secret());
             let shown = current.unwrap_or(SecretHash::FIRST);
-            let ctx = StepContext { dot, stamp, now_ms, shown, limits, unread: Unread::default() };
-            let patched = patch_of(&record, &update, &ctx);
+            let ctx = StepContext { dot, stamp, now_ms, shown, limits, unread: SkippedCounts::default() };
+            let patched = try_patch_update(&record, &update, &ctx);
             let stepped = step(Some(state.clone()), &Command::Update(update), &ctx);
-            if let Some(Overwrite::Nothing) = patched {
+            if let Some(OverwriteOutcome::Unchanged) = patched {
                 prop_assert!(stepped.as_ref().unwrap().fragment.is_none());
             }
-            if let Some(Overwrite::Patch(patch)) = patched {
+            if let Some(OverwriteOutcome::Patch(patch)) = patched {
                 let stepped = stepped.as_ref().unwrap();
-                prop_assert_eq!(applied(&patch, &record), stepped.state.encode());
+                prop_assert_eq!(apply_patch_both_ways(&patch, &record), stepped.state.encode());
                 prop_assert_eq!(patch.fragment(), stepped.fragment.as_ref().unwrap().encode());
             }
             state = stepped.map_or(state, |stepped| stepped.state);
@@ -65,30 +65,36 @@ proptest! {
     }
 
     #[test]
-    fn a_fragment_is_patched_as_it_is_merged(history in history()) {
-        let fragments = World::run(&history).fragments;
+    fn patched_fragment_matches_full_merge(history in any_history()) {
+        let fragments = ReplicaSimulation::run(&history).fragments;
         for arrived in 1..=fragments.len() {
-            let held = merged(fragments[..arrived].to_vec());
+            let held = merge_all(fragments[..arrived].to_vec());
             let record = held.encode();
             for fragment in &fragments {
-                let Some(patch) = Patch::of_fragment(&record, fragment, &DecodeLimits::default()) else { continue };
-                prop_assert_eq!(applied(&patch, &record), merged([held.clone(), fragment.clone()]).encode());
+                let Some(patch) = Patch::from_fragment(&record, fragment, &DecodeLimits::default()) else { continue };
+                prop_assert_eq!(apply_patch_both_ways(&patch, &record), merge_all([held.clone(), fragment.clone()]).encode());
             }
         }
     }
 }
 
 #[test]
-fn the_second_write_of_an_attribute_is_a_patch_at_the_writer_and_at_replicas() {
-    let record = after(&new(), 2, &set("cart", "one")).0.encode();
-    let Command::Update(update) = set("cart", "two") else { unreachable!() };
-    let (limits, decode, now_ms) = (&limits(), DecodeLimits::default(), T0_MS + 2);
-    let (shown, unread) = (SecretHash::FIRST, Unread::default());
+fn attribute_overwrite_is_patched_on_writer_and_replicas() {
+    let record = apply_update(&new_session(), 2, &set_attribute("cart", "one")).0.encode();
+    let Command::Update(update) = set_attribute("cart", "two") else { unreachable!() };
+    let limits = &test_limits();
+    let decode = DecodeLimits::default();
+    let now_ms = START_MS + 2;
+    let shown = SecretHash::FIRST;
+    let unread = SkippedCounts::default();
     let ctx = StepContext { dot: dot(3), stamp: stamp(now_ms), now_ms, shown, limits, unread };
-    let Some(Overwrite::Patch(patch)) = patch_of(&record, &update, &ctx) else { panic!("no patch") };
+    let Some(OverwriteOutcome::Patch(patch)) = try_patch_update(&record, &update, &ctx) else {
+        panic!("no patch")
+    };
     let fragment = Bytes::copy_from_slice(patch.fragment());
-    let merge = Patch::of_fragment(&record, &Session::decode(&fragment, &decode).unwrap(), &decode).unwrap();
-    assert_eq!(applied(&patch, &record), applied(&merge, &record));
-    let place = record.as_ptr();
-    assert_eq!(patch.apply(record).as_ptr(), place);
+    let merge =
+        Patch::from_fragment(&record, &Session::decode(&fragment, &decode).unwrap(), &decode).unwrap();
+    assert_eq!(apply_patch_both_ways(&patch, &record), apply_patch_both_ways(&merge, &record));
+    let original_address = record.as_ptr();
+    assert_eq!(patch.apply(record).as_ptr(), original_address);
 }

@@ -7,15 +7,15 @@ use crate::session::epoch::covers;
 use crate::session::{Hlc, IdVerdict, Rotation, SecretHash, Write};
 
 const GRACE_MS: u64 = 1_000;
-const AHEAD_MS: u64 = 1_000_000;
+const CLOCK_JUMP_MS: u64 = 1_000_000;
 
-fn hash(number: u8) -> SecretHash {
+fn secret_hash(number: u8) -> SecretHash {
     SecretHash([number; 16])
 }
 
-fn rotate(to: u8, grace_ms: u64, changes: Changes) -> Command {
+fn rotate_command(to: u8, grace_ms: u64, changes: Changes) -> Command {
     Command::Rotate(Rotate {
-        secret: hash(to),
+        secret: secret_hash(to),
         grace_ms,
         update: Update { changes, touch: true, ..Update::default() },
     })
@@ -23,207 +23,246 @@ fn rotate(to: u8, grace_ms: u64, changes: Changes) -> Command {
 
 /// Applies `command` with the session ID `shown`, as write `seq` of replica 1, at `after_ms` milliseconds
 /// after the start time.
-fn by(
+fn step_with_id(
     state: &Session,
     shown: SecretHash,
     seq: u64,
     after_ms: u64,
     command: &Command,
-) -> Result<Step, StepError> {
-    let now_ms = T0_MS + after_ms;
-    let limits = limits();
+) -> Result<StepOutput, StepError> {
+    let now_ms = START_MS + after_ms;
+    let limits = test_limits();
     let ctx = StepContext {
         dot: dot(seq),
         stamp: stamp(now_ms),
         now_ms,
         shown,
         limits: &limits,
-        unread: Unread::default(),
+        unread: SkippedCounts::default(),
     };
     step(Some(state.clone()), command, &ctx)
 }
 
-fn commands() -> [Command; 4] {
-    [set("a", "1"), Command::Touch, revoke("logout"), rotate(9, 0, Changes::default())]
+fn sample_commands() -> [Command; 4] {
+    [
+        set_attribute("a", "1"),
+        Command::Touch,
+        revoke_command("logout"),
+        rotate_command(9, 0, Changes::default()),
+    ]
 }
 
 #[test]
-fn a_login_changes_content_and_id_in_one_fragment() {
+fn login_changes_content_and_id_in_one_fragment() {
     let auth = AuthBlock { principal: "ada".into(), level: 1, ..AuthBlock::default() };
     let changes = Changes { set_auth: Some(auth), ..Changes::default() };
-    let before = new();
-    let done = at(Some(&before), 2, 1, &rotate(1, 0, changes)).unwrap();
-    assert_eq!(done.reply, Reply::Rotated { secret: hash(1) });
-    let fragment = done.fragment.unwrap();
+    let before = new_session();
+    let output = step_at(Some(&before), 2, 1, &rotate_command(1, 0, changes)).unwrap();
+    assert_eq!(output.reply, Reply::Rotated { secret: secret_hash(1) });
+    let fragment = output.fragment.unwrap();
     assert!(!fragment.complete);
     let mut copy = before;
     copy.merge(fragment);
-    assert_eq!(copy, done.state);
-    assert_eq!(&*body_of(&copy).auth.value().unwrap().principal, "ada");
-    for command in commands() {
-        assert_eq!(by(&copy, SecretHash::FIRST, 3, 2, &command), Err(StepError::Rotated), "{command:?}");
-        assert_eq!(by(&copy, hash(7), 3, 2, &command), Err(StepError::NotFound), "{command:?}");
-        assert!(by(&copy, hash(1), 3, 2, &command).is_ok(), "{command:?}");
+    assert_eq!(copy, output.state);
+    assert_eq!(&*session_body(&copy).auth.value().unwrap().principal, "ada");
+    for command in sample_commands() {
+        assert_eq!(
+            step_with_id(&copy, SecretHash::FIRST, 3, 2, &command),
+            Err(StepError::Rotated),
+            "{command:?}"
+        );
+        assert_eq!(
+            step_with_id(&copy, secret_hash(7), 3, 2, &command),
+            Err(StepError::NotFound),
+            "{command:?}"
+        );
+        assert!(step_with_id(&copy, secret_hash(1), 3, 2, &command).is_ok(), "{command:?}");
     }
 }
 
 #[test]
-fn an_alias_may_do_everything_but_rotate_until_its_grace_ends() {
-    let state = at(Some(&new()), 2, 0, &rotate(1, GRACE_MS, Changes::default())).unwrap().state;
-    let (last, over) = (GRACE_MS - 1, GRACE_MS);
-    for command in &commands()[..3] {
-        assert!(by(&state, SecretHash::FIRST, 3, last, command).is_ok(), "{command:?}");
-        assert_eq!(by(&state, SecretHash::FIRST, 3, over, command), Err(StepError::Rotated), "{command:?}");
+fn old_id_allows_everything_except_rotation_during_grace_period() {
+    let state =
+        step_at(Some(&new_session()), 2, 0, &rotate_command(1, GRACE_MS, Changes::default())).unwrap().state;
+    let last_valid_ms = GRACE_MS - 1;
+    let grace_end_ms = GRACE_MS;
+    for command in &sample_commands()[..3] {
+        assert!(step_with_id(&state, SecretHash::FIRST, 3, last_valid_ms, command).is_ok(), "{command:?}");
+        assert_eq!(
+            step_with_id(&state, SecretHash::FIRST, 3, grace_end_ms, command),
+            Err(StepError::Rotated),
+            "{command:?}"
+        );
     }
-    let again = by(&state, SecretHash::FIRST, 3, last, &rotate(2, GRACE_MS, Changes::default()));
+    let again = step_with_id(
+        &state,
+        SecretHash::FIRST,
+        3,
+        last_valid_ms,
+        &rotate_command(2, GRACE_MS, Changes::default()),
+    );
     assert_eq!(again, Err(StepError::AlreadyRotated));
 }
 
 #[test]
-fn a_retry_finds_its_work_done_whatever_it_shows() {
-    let command = rotate(1, 0, Changes { add_counters: vec![("n".into(), 1)], ..Changes::default() });
-    let state = at(Some(&new()), 2, 0, &command).unwrap().state;
-    for shown in [SecretHash::FIRST, hash(1)] {
-        let again = by(&state, shown, 3, 1, &command).unwrap();
-        assert_eq!((again.reply, again.fragment), (Reply::Rotated { secret: hash(1) }, None));
+fn rotation_retry_is_idempotent_with_old_or_new_id() {
+    let command = rotate_command(1, 0, Changes { add_counters: vec![("n".into(), 1)], ..Changes::default() });
+    let state = step_at(Some(&new_session()), 2, 0, &command).unwrap().state;
+    for shown in [SecretHash::FIRST, secret_hash(1)] {
+        let again = step_with_id(&state, shown, 3, 1, &command).unwrap();
+        assert_eq!((again.reply, again.fragment), (Reply::Rotated { secret: secret_hash(1) }, None));
         assert_eq!(again.state, state);
     }
 }
 
 #[test]
-fn a_grace_has_a_limit() {
-    let most = crate::session::rotation::GRACE_MS_MAX;
-    assert!(at(Some(&new()), 2, 0, &rotate(1, most, Changes::default())).is_ok());
-    let refused = at(Some(&new()), 2, 0, &rotate(1, most + 1, Changes::default()));
-    assert!(matches!(refused, Err(StepError::InvalidArgument { field: "grace_ms", .. })), "{refused:?}");
+fn rejects_grace_period_above_limit() {
+    let grace_ms_max = crate::session::rotation::GRACE_MS_MAX;
+    assert!(
+        step_at(Some(&new_session()), 2, 0, &rotate_command(1, grace_ms_max, Changes::default())).is_ok()
+    );
+    let rejected =
+        step_at(Some(&new_session()), 2, 0, &rotate_command(1, grace_ms_max + 1, Changes::default()));
+    assert!(matches!(rejected, Err(StepError::InvalidArgument { field: "grace_ms", .. })), "{rejected:?}");
 }
 
 #[test]
-fn only_the_use_of_a_replaced_id_is_marked_and_once_a_minute() {
-    let state = at(Some(&new()), 2, 0, &rotate(1, GRACE_MS, Changes::default())).unwrap().state;
-    for (shown, after_ms) in [(SecretHash::FIRST, 0), (hash(1), GRACE_MS), (hash(7), GRACE_MS)] {
-        let done = by(&state, shown, 3, after_ms, &Command::MarkReplay).unwrap();
-        assert_eq!((done.fragment, &done.state), (None, &state));
+fn marks_replay_only_for_replaced_id_and_once_per_minute() {
+    let state =
+        step_at(Some(&new_session()), 2, 0, &rotate_command(1, GRACE_MS, Changes::default())).unwrap().state;
+    for (shown, after_ms) in [(SecretHash::FIRST, 0), (secret_hash(1), GRACE_MS), (secret_hash(7), GRACE_MS)]
+    {
+        let output = step_with_id(&state, shown, 3, after_ms, &Command::MarkReplay).unwrap();
+        assert_eq!((output.fragment, &output.state), (None, &state));
     }
-    let marked = by(&state, SecretHash::FIRST, 3, GRACE_MS, &Command::MarkReplay).unwrap();
+    let marked = step_with_id(&state, SecretHash::FIRST, 3, GRACE_MS, &Command::MarkReplay).unwrap();
     let fragment = marked.fragment.unwrap();
     assert_eq!(fragment.body().unwrap().replays.marks().len(), 1);
     assert_eq!(fragment.body().unwrap().last_seen_ms, 0, "it keeps nothing alive");
-    let soon = by(&marked.state, SecretHash::FIRST, 4, GRACE_MS + 59_999, &Command::MarkReplay).unwrap();
+    let soon =
+        step_with_id(&marked.state, SecretHash::FIRST, 4, GRACE_MS + 59_999, &Command::MarkReplay).unwrap();
     assert_eq!(soon.fragment, None);
-    let later = by(&marked.state, SecretHash::FIRST, 4, GRACE_MS + 60_000, &Command::MarkReplay).unwrap();
-    assert_eq!(body_of(&later.state).replays.marks().len(), 2);
+    let later =
+        step_with_id(&marked.state, SecretHash::FIRST, 4, GRACE_MS + 60_000, &Command::MarkReplay).unwrap();
+    assert_eq!(session_body(&later.state).replays.marks().len(), 2);
 }
 
 #[test]
-fn of_a_part_only_what_is_known_of_the_id_counts() {
-    let full = new();
+fn partial_session_can_be_revoked_only_with_a_known_id() {
+    let full = new_session();
     let part = full.fragment(Body::default());
-    assert_eq!(by(&part, hash(1), 3, 0, &revoke("logout")), Err(StepError::Partial));
-    assert!(by(&part, SecretHash::FIRST, 3, 0, &revoke("logout")).is_ok());
-    let part = at(Some(&full), 2, 0, &rotate(1, 0, Changes::default())).unwrap().fragment.unwrap();
-    assert_eq!(by(&part, SecretHash::FIRST, 3, 0, &revoke("logout")), Err(StepError::Rotated));
-    assert!(by(&part, hash(1), 3, 0, &revoke("logout")).is_ok());
+    assert_eq!(step_with_id(&part, secret_hash(1), 3, 0, &revoke_command("logout")), Err(StepError::Partial));
+    assert!(step_with_id(&part, SecretHash::FIRST, 3, 0, &revoke_command("logout")).is_ok());
+    let part =
+        step_at(Some(&full), 2, 0, &rotate_command(1, 0, Changes::default())).unwrap().fragment.unwrap();
+    assert_eq!(
+        step_with_id(&part, SecretHash::FIRST, 3, 0, &revoke_command("logout")),
+        Err(StepError::Rotated)
+    );
+    assert!(step_with_id(&part, secret_hash(1), 3, 0, &revoke_command("logout")).is_ok());
 }
 
 /// A random event at one of three replicas.
 #[derive(Clone, Debug)]
-enum Event {
+enum ReplicaEvent {
     /// Rotates the session ID, with or without a grace period, presenting one of the IDs issued so far.
     Rotate {
-        at: usize,
-        grace: bool,
-        shown: prop::sample::Index,
+        replica: usize,
+        has_grace_period: bool,
+        presented_id: prop::sample::Index,
     },
     Write {
-        at: usize,
-        shown: prop::sample::Index,
+        replica: usize,
+        presented_id: prop::sample::Index,
     },
     Revoke {
-        at: usize,
-        shown: prop::sample::Index,
+        replica: usize,
+        presented_id: prop::sample::Index,
     },
     MarkReplay {
-        at: usize,
-        shown: prop::sample::Index,
+        replica: usize,
+        presented_id: prop::sample::Index,
     },
     Deliver {
-        to: usize,
+        replica: usize,
         fragment: prop::sample::Index,
     },
     /// Moves the replica's clock far ahead, or back to the correct time.
-    Clock {
-        at: usize,
-        ahead: bool,
+    SetClock {
+        replica: usize,
+        is_ahead: bool,
     },
 }
 
-fn events() -> impl Strategy<Value = Vec<Event>> {
-    let (at, pick) = (|| 0..3_usize, any::<prop::sample::Index>);
+fn any_events() -> impl Strategy<Value = Vec<ReplicaEvent>> {
+    let any_replica = || 0..3_usize;
+    let pick = any::<prop::sample::Index>;
     let event = prop_oneof![
-        6 => (at(), any::<bool>(), pick()).prop_map(|(at, grace, shown)| Event::Rotate { at, grace, shown }),
-        4 => (at(), pick()).prop_map(|(at, shown)| Event::Write { at, shown }),
-        1 => (at(), pick()).prop_map(|(at, shown)| Event::Revoke { at, shown }),
-        2 => (at(), pick()).prop_map(|(at, shown)| Event::MarkReplay { at, shown }),
-        8 => (at(), pick()).prop_map(|(to, fragment)| Event::Deliver { to, fragment }),
-        2 => (at(), any::<bool>()).prop_map(|(at, ahead)| Event::Clock { at, ahead }),
+        6 => (any_replica(), any::<bool>(), pick()).prop_map(|(replica, has_grace_period, presented_id)| ReplicaEvent::Rotate { replica, has_grace_period, presented_id }),
+        4 => (any_replica(), pick()).prop_map(|(replica, presented_id)| ReplicaEvent::Write { replica, presented_id }),
+        1 => (any_replica(), pick()).prop_map(|(replica, presented_id)| ReplicaEvent::Revoke { replica, presented_id }),
+        2 => (any_replica(), pick()).prop_map(|(replica, presented_id)| ReplicaEvent::MarkReplay { replica, presented_id }),
+        8 => (any_replica(), pick()).prop_map(|(to, fragment)| ReplicaEvent::Deliver { replica: to, fragment }),
+        2 => (any_replica(), any::<bool>()).prop_map(|(replica, is_ahead)| ReplicaEvent::SetClock { replica, is_ahead }),
     ];
     prop::collection::vec(event, 0..40)
 }
 
 /// A simulation of one session on three replicas.
-struct World {
+struct RotationSimulation {
     states: Vec<Session>,
     fragments: Vec<Session>,
     clocks: Vec<Hlc>,
-    seqs: [u64; 3],
+    last_seqs: [u64; 3],
     now_ms: u64,
-    ids: Vec<SecretHash>,
+    issued_ids: Vec<SecretHash>,
     /// The rotations that had no grace period, as at a login.
-    cuts: Vec<Write<Rotation>>,
-    written: Vec<String>,
+    login_rotations: Vec<Write<Rotation>>,
+    written_attributes: Vec<String>,
 }
 
-impl World {
+impl RotationSimulation {
     fn new() -> Self {
-        let session = new();
+        let session = new_session();
         Self {
             states: vec![session.clone(); 3],
             fragments: vec![session],
-            clocks: vec![Hlc::starting_after(T0_MS << 16); 3],
-            seqs: [1; 3],
-            now_ms: T0_MS,
-            ids: vec![SecretHash::FIRST],
-            cuts: Vec::new(),
-            written: Vec::new(),
+            clocks: vec![Hlc::starting_after(START_MS << 16); 3],
+            last_seqs: [1; 3],
+            now_ms: START_MS,
+            issued_ids: vec![SecretHash::FIRST],
+            login_rotations: Vec::new(),
+            written_attributes: Vec::new(),
         }
     }
 
-    fn step(&mut self, event: &Event) {
+    fn apply_event(&mut self, event: &ReplicaEvent) {
         self.now_ms += 100;
-        let shown = |pick: &prop::sample::Index| *pick.get(&self.ids);
+        let shown = |pick: &prop::sample::Index| *pick.get(&self.issued_ids);
         match event {
-            Event::Rotate { at, grace, shown: pick } => {
-                let to = u8::try_from(self.ids.len()).unwrap();
-                let grace_ms = if *grace { GRACE_MS } else { 0 };
-                let command = rotate(to, grace_ms, Changes::default());
-                if let Some(fragment) = self.execute(*at, shown(pick), &command) {
-                    self.ids.push(hash(to));
+            ReplicaEvent::Rotate { replica, has_grace_period, presented_id: pick } => {
+                let to = u8::try_from(self.issued_ids.len()).unwrap();
+                let grace_ms = if *has_grace_period { GRACE_MS } else { 0 };
+                let command = rotate_command(to, grace_ms, Changes::default());
+                if let Some(fragment) = self.execute(*replica, shown(pick), &command) {
+                    self.issued_ids.push(secret_hash(to));
                     let rotated = fragment.body().into_iter().flat_map(|body| body.ids.writes());
-                    self.cuts.extend(rotated.filter(|_| !grace).cloned());
+                    self.login_rotations.extend(rotated.filter(|_| !has_grace_period).cloned());
                 }
             }
-            Event::Write { at, shown: pick } => {
-                let name = format!("w{}", self.written.len());
-                if self.execute(*at, shown(pick), &set(&name, "1")).is_some() {
-                    self.written.push(name);
+            ReplicaEvent::Write { replica, presented_id: pick } => {
+                let name = format!("w{}", self.written_attributes.len());
+                if self.execute(*replica, shown(pick), &set_attribute(&name, "1")).is_some() {
+                    self.written_attributes.push(name);
                 }
             }
-            Event::Revoke { at, shown: pick } => drop(self.execute(*at, shown(pick), &revoke("logout"))),
-            Event::MarkReplay { at, shown: pick } => {
-                self.execute(*at, shown(pick), &Command::MarkReplay);
+            ReplicaEvent::Revoke { replica, presented_id: pick } => {
+                drop(self.execute(*replica, shown(pick), &revoke_command("logout")))
             }
-            Event::Deliver { to, fragment } => {
+            ReplicaEvent::MarkReplay { replica, presented_id: pick } => {
+                self.execute(*replica, shown(pick), &Command::MarkReplay);
+            }
+            ReplicaEvent::Deliver { replica: to, fragment } => {
                 let fragment = fragment.get(&self.fragments).clone();
                 for clock in &mut self.clocks {
                     // Synchronize the clocks, so that later timestamps are higher than those of merged
@@ -232,10 +271,12 @@ impl World {
                 }
                 self.states[*to].merge(fragment);
             }
-            Event::Clock { at, ahead: true } => {
-                self.clocks[*at] = Hlc::starting_after((self.now_ms + AHEAD_MS) << 16);
+            ReplicaEvent::SetClock { replica, is_ahead: true } => {
+                self.clocks[*replica] = Hlc::starting_after((self.now_ms + CLOCK_JUMP_MS) << 16);
             }
-            Event::Clock { at, ahead: false } => self.clocks[*at].leave_future(self.now_ms, 0),
+            ReplicaEvent::SetClock { replica, is_ahead: false } => {
+                self.clocks[*replica].rewind_if_ahead(self.now_ms, 0)
+            }
         }
     }
 
@@ -244,39 +285,42 @@ impl World {
     fn execute(&mut self, at: usize, shown: SecretHash, command: &Command) -> Option<Session> {
         let origin = origin(u16::try_from(at).unwrap() + 1);
         let stamp = Stamp { hlc: self.clocks[at].tick(self.now_ms), origin };
-        let (limits, dot) = (limits(), Dot { origin, seq: self.seqs[at] + 1 });
+        let limits = test_limits();
+        let dot = Dot { origin, seq: self.last_seqs[at] + 1 };
         let ctx = StepContext {
             dot,
             stamp,
             now_ms: self.now_ms,
             shown,
             limits: &limits,
-            unread: Unread::default(),
+            unread: SkippedCounts::default(),
         };
         let before = self.states[at].clone();
-        let verdict = before.body().map(|body| body.ids.judge(&shown, self.now_ms));
-        let done = step(Some(before), command, &ctx).ok()?;
-        let fragment = done.fragment?;
+        let verdict = before.body().map(|body| body.ids.check_id(&shown, self.now_ms));
+        let output = step(Some(before), command, &ctx).ok()?;
+        let fragment = output.fragment?;
         let needed = match command {
             Command::Rotate(_) => [IdVerdict::Current; 2],
             Command::MarkReplay => [IdVerdict::Replaced; 2],
             _ => [IdVerdict::Current, IdVerdict::Alias],
         };
         assert!(verdict.is_some_and(|verdict| needed.contains(&verdict)), "{verdict:?} {command:?}");
-        self.seqs[at] += 1;
-        self.states[at] = done.state;
+        self.last_seqs[at] += 1;
+        self.states[at] = output.state;
         self.fragments.push(fragment.clone());
         Some(fragment)
     }
 
     /// Returns a login rotation that was wrongly overridden, if there is one. That is a rotation that
     /// `winner` has not seen, although it had seen every login rotation that `winner` has seen.
-    fn lost_cut(&self, holds: Option<&Write<Rotation>>) -> Option<&Write<Rotation>> {
+    fn find_lost_login_rotation(&self, winner: Option<&Write<Rotation>>) -> Option<&Write<Rotation>> {
         let has_seen =
-            |write: &Write<Rotation>, cut: &Write<Rotation>| covers(&write.clock(), &cut.dot.into());
-        let is_seen = |cut: &Write<Rotation>| holds.is_some_and(|holds| has_seen(holds, cut));
-        let seen = || self.cuts.iter().filter(|cut| is_seen(cut));
-        self.cuts.iter().find(|cut| !is_seen(cut) && seen().all(|earlier| has_seen(cut, earlier)))
+            |write: &Write<Rotation>, login: &Write<Rotation>| covers(&write.clock(), &login.dot.into());
+        let is_seen = |login: &Write<Rotation>| winner.is_some_and(|winner| has_seen(winner, login));
+        let seen = || self.login_rotations.iter().filter(|login| is_seen(login));
+        self.login_rotations
+            .iter()
+            .find(|login| !is_seen(login) && seen().all(|earlier| has_seen(login, earlier)))
     }
 }
 
@@ -286,9 +330,9 @@ proptest! {
     /// Checks that all replicas converge on one session ID for any interleaving, that no write is lost, and
     /// that a revocation always wins.
     #[test]
-    fn rotations_end_in_one_id_and_revocations_win(events in events(), order in any::<u64>()) {
-        let mut world = World::new();
-        events.iter().for_each(|event| world.step(event));
+    fn rotations_converge_on_one_id_and_revocations_win(events in any_events(), order in any::<u64>()) {
+        let mut world = RotationSimulation::new();
+        events.iter().for_each(|event| world.apply_event(event));
         let mut meetings = Vec::new();
         for (number, state) in world.states.iter().enumerate() {
             let mut fragments = world.fragments.clone();
@@ -304,16 +348,16 @@ proptest! {
         prop_assert_eq!(is_revoked(&meetings[0]), world.fragments.iter().any(is_revoked));
         let Some(body) = meetings[0].body() else { return Ok(()) };
         let now_ms = world.now_ms;
-        let current = world.ids.iter().filter(|id| body.ids.judge(id, now_ms) == IdVerdict::Current);
+        let current = world.issued_ids.iter().filter(|id| body.ids.check_id(id, now_ms) == IdVerdict::Current);
         prop_assert_eq!(current.count(), 1);
         // The winning rotation must be the latest login, or must have seen it.
-        prop_assert_eq!(world.lost_cut(body.ids.current()), None);
-        for name in &world.written {
+        prop_assert_eq!(world.find_lost_login_rotation(body.ids.current()), None);
+        for name in &world.written_attributes {
             prop_assert!(body.attributes.contains_key(name.as_str()));
         }
         let over_ms = now_ms + GRACE_MS;
-        let accepted = world.ids.iter().filter(|id| {
-            matches!(body.ids.judge(id, over_ms), IdVerdict::Current | IdVerdict::Alias)
+        let accepted = world.issued_ids.iter().filter(|id| {
+            matches!(body.ids.check_id(id, over_ms), IdVerdict::Current | IdVerdict::Alias)
         });
         prop_assert_eq!(accepted.count(), 1, "after the grace nothing else is accepted");
     }

@@ -5,7 +5,9 @@
 
 use std::rc::Rc;
 
-use super::{ATTRIBUTES, NAME_KEY, SAML_INDEXES, SAML_NAME, USERNAME};
+use super::{
+    OAUTH_ATTRIBUTES_FIELD, OAUTH_NAME_KEY_FIELD, SAML_INDEXES_FIELD, SAML_NAME_FIELD, USERNAME_FIELD,
+};
 
 /// The header of every stream: `STREAM_MAGIC` followed by `STREAM_VERSION`.
 pub(super) const MAGIC: &[u8] = &[0xac, 0xed, 0, 5];
@@ -33,150 +35,160 @@ const DEPTH_MAX: usize = 64;
 const STREAM_BYTES_MAX: usize = 1 << 20;
 
 #[derive(Clone, Copy)]
-enum Value {
+enum JavaValue {
     Handle(usize),
     Number(i64),
     Other,
 }
 
 /// The parsed item that a stream handle refers to.
-enum Node<'a> {
+enum HandleTarget<'a> {
     Text(&'a [u8]),
-    Class(Rc<Class<'a>>),
+    Class(Rc<ClassDescriptor<'a>>),
     /// An object instance. `custom_values` contains the values that its `writeObject` method wrote after the
     /// fields. For a map, these are alternating keys and values.
     Object {
-        fields: Vec<(&'a [u8], Value)>,
-        written: Vec<Value>,
+        fields: Vec<(&'a [u8], JavaValue)>,
+        custom_values: Vec<JavaValue>,
     },
     Other,
 }
 
 #[derive(Default)]
-struct Class<'a> {
+struct ClassDescriptor<'a> {
     name: &'a [u8],
     flags: u8,
     /// The type code and the name of each field.
     fields: Vec<(u8, &'a [u8])>,
-    parent: Option<Rc<Self>>,
+    superclass: Option<Rc<Self>>,
 }
 
-impl Class<'_> {
+impl ClassDescriptor<'_> {
     /// Iterates over this class and then its superclasses.
-    fn lineage(&self) -> impl Iterator<Item = &Self> {
-        std::iter::successors(Some(self), |class| class.parent.as_deref())
+    fn hierarchy(&self) -> impl Iterator<Item = &Self> {
+        std::iter::successors(Some(self), |class| class.superclass.as_deref())
     }
 }
 
-struct Stream<'a> {
-    rest: &'a [u8],
-    nodes: Vec<Node<'a>>,
+struct StreamParser<'a> {
+    remaining: &'a [u8],
+    handles: Vec<HandleTarget<'a>>,
 }
 
 /// Extracts the user name by following the field names in `path`. Returns an empty string if there is no
 /// user, and `None` if the stream cannot be parsed.
-pub(super) fn name_at(bytes: &[u8], path: &[String]) -> Option<String> {
-    let rest = bytes.strip_prefix(MAGIC).filter(|rest| rest.len() <= STREAM_BYTES_MAX)?;
-    let mut stream = Stream { rest, nodes: Vec::new() };
-    let root = stream.value(DEPTH_MAX)?;
-    let found = path.iter().try_fold(root, |object, name| stream.field(object, name));
-    Some(found.and_then(|found| stream.name(found)).unwrap_or_default())
+pub(super) fn extract_principal(bytes: &[u8], path: &[String]) -> Option<String> {
+    let remaining = bytes.strip_prefix(MAGIC).filter(|remaining| remaining.len() <= STREAM_BYTES_MAX)?;
+    let mut stream = StreamParser { remaining, handles: Vec::new() };
+    let root = stream.read_value(DEPTH_MAX)?;
+    let user = path.iter().try_fold(root, |object, name| stream.find_field(object, name));
+    Some(user.and_then(|user| stream.user_name(user)).unwrap_or_default())
 }
 
-impl<'a> Stream<'a> {
-    fn value(&mut self, depth: usize) -> Option<Value> {
-        let depth = depth.checked_sub(1)?;
-        let code = self.byte()?;
+impl<'a> StreamParser<'a> {
+    fn read_value(&mut self, depth_left: usize) -> Option<JavaValue> {
+        let depth_left = depth_left.checked_sub(1)?;
+        let code = self.read_byte()?;
         let class = match code {
-            TC_NULL => return Some(Value::Other),
-            TC_REFERENCE => return self.number(4)?.checked_sub(BASE_WIRE_HANDLE).map(Value::Handle),
-            TC_OBJECT | TC_ARRAY | TC_CLASS | TC_ENUM => self.class(depth)?,
+            TC_NULL => return Some(JavaValue::Other),
+            TC_REFERENCE => return self.read_uint(4)?.checked_sub(BASE_WIRE_HANDLE).map(JavaValue::Handle),
+            TC_OBJECT | TC_ARRAY | TC_CLASS | TC_ENUM => self.read_class(depth_left)?,
             _ => None,
         };
         // Java assigns an object's handle after its class descriptor, but before its content.
-        let handle = self.nodes.len();
-        self.nodes.push(Node::Other);
-        self.nodes[handle] = match code {
-            TC_STRING => Node::Text(self.counted(2)?),
-            TC_LONGSTRING => Node::Text(self.counted(8)?),
-            TC_CLASSDESC | TC_PROXYCLASSDESC => Node::Class(Rc::new(self.description(code, depth)?)),
-            TC_OBJECT => self.object(&*class?, depth)?,
+        let handle = self.handles.len();
+        self.handles.push(HandleTarget::Other);
+        self.handles[handle] = match code {
+            TC_STRING => HandleTarget::Text(self.read_length_prefixed(2)?),
+            TC_LONGSTRING => HandleTarget::Text(self.read_length_prefixed(8)?),
+            TC_CLASSDESC | TC_PROXYCLASSDESC => {
+                HandleTarget::Class(Rc::new(self.read_class_descriptor(code, depth_left)?))
+            }
+            TC_OBJECT => self.read_object(&*class?, depth_left)?,
             TC_ARRAY => {
                 let kind = *class?.name.get(1)?;
-                (0..self.number(4)?).try_for_each(|_| self.typed(kind, depth).map(drop))?;
-                Node::Other
+                (0..self.read_uint(4)?)
+                    .try_for_each(|_| self.read_typed_value(kind, depth_left).map(drop))?;
+                HandleTarget::Other
             }
-            TC_ENUM => self.value(depth).map(|_| Node::Other)?,
-            TC_CLASS => Node::Other,
+            TC_ENUM => self.read_value(depth_left).map(|_| HandleTarget::Other)?,
+            TC_CLASS => HandleTarget::Other,
             _ => return None,
         };
-        Some(Value::Handle(handle))
+        Some(JavaValue::Handle(handle))
     }
 
     /// Reads a class descriptor or a reference to one. Returns `Some(None)` for a null class, and `None` if
     /// the stream is malformed.
-    fn class(&mut self, depth: usize) -> Option<Option<Rc<Class<'a>>>> {
-        let value = self.value(depth)?;
-        Some(if let Some(Node::Class(class)) = self.node(value) { Some(Rc::clone(class)) } else { None })
+    fn read_class(&mut self, depth_left: usize) -> Option<Option<Rc<ClassDescriptor<'a>>>> {
+        let value = self.read_value(depth_left)?;
+        Some(if let Some(HandleTarget::Class(class)) = self.resolve_handle(value) {
+            Some(Rc::clone(class))
+        } else {
+            None
+        })
     }
 
-    fn description(&mut self, code: u8, depth: usize) -> Option<Class<'a>> {
-        let mut class = Class::default();
+    fn read_class_descriptor(&mut self, code: u8, depth_left: usize) -> Option<ClassDescriptor<'a>> {
+        let mut class = ClassDescriptor::default();
         if code == TC_PROXYCLASSDESC {
-            (0..self.number(4)?).try_for_each(|_| self.counted(2).map(drop))?;
+            (0..self.read_uint(4)?).try_for_each(|_| self.read_length_prefixed(2).map(drop))?;
         } else {
-            class.name = self.counted(2)?;
-            let _serial_version = self.number(8)?;
-            class.flags = self.byte()?;
-            for _ in 0..self.number(2)? {
-                let kind = self.byte()?;
-                class.fields.push((kind, self.counted(2)?));
+            class.name = self.read_length_prefixed(2)?;
+            let _serial_version = self.read_uint(8)?;
+            class.flags = self.read_byte()?;
+            for _ in 0..self.read_uint(2)? {
+                let kind = self.read_byte()?;
+                class.fields.push((kind, self.read_length_prefixed(2)?));
                 if matches!(kind, b'L' | b'[') {
-                    let _type_name = self.value(depth)?;
+                    let _type_name = self.read_value(depth_left)?;
                 }
             }
         }
         // Skip the class annotations.
-        self.written(&mut Vec::new(), depth)?;
-        class.parent = self.class(depth)?;
-        (class.lineage().count() <= DEPTH_MAX).then_some(class)
+        self.read_custom_values(&mut Vec::new(), depth_left)?;
+        class.superclass = self.read_class(depth_left)?;
+        (class.hierarchy().count() <= DEPTH_MAX).then_some(class)
     }
 
-    fn object(&mut self, class: &Class<'a>, depth: usize) -> Option<Node<'a>> {
-        let (mut fields, mut written) = (Vec::new(), Vec::new());
+    fn read_object(&mut self, class: &ClassDescriptor<'a>, depth_left: usize) -> Option<HandleTarget<'a>> {
+        let mut fields = Vec::new();
+        let mut custom_values = Vec::new();
         if class.flags & SC_EXTERNALIZABLE != 0 {
-            return self.written(&mut written, depth).map(|()| Node::Other);
+            return self.read_custom_values(&mut custom_values, depth_left).map(|()| HandleTarget::Other);
         }
         // Java writes the fields of the topmost superclass first.
-        for class in class.lineage().collect::<Vec<_>>().into_iter().rev() {
+        for class in class.hierarchy().collect::<Vec<_>>().into_iter().rev() {
             for (kind, name) in &class.fields {
-                fields.push((*name, self.typed(*kind, depth)?));
+                fields.push((*name, self.read_typed_value(*kind, depth_left)?));
             }
             if class.flags & SC_WRITE_METHOD != 0 {
-                self.written(&mut written, depth)?;
+                self.read_custom_values(&mut custom_values, depth_left)?;
             }
         }
-        Some(Node::Object { fields, written })
+        Some(HandleTarget::Object { fields, custom_values })
     }
 
     /// Reads up to the next `TC_ENDBLOCKDATA`. Appends objects to `values`, and skips raw block data.
-    fn written(&mut self, values: &mut Vec<Value>, depth: usize) -> Option<()> {
+    fn read_custom_values(&mut self, values: &mut Vec<JavaValue>, depth_left: usize) -> Option<()> {
         loop {
-            match *self.rest.first()? {
-                TC_ENDBLOCKDATA => return self.byte().map(drop),
-                TC_BLOCKDATA => _ = self.byte().and(self.counted(1))?,
-                TC_BLOCKDATALONG => _ = self.byte().and(self.counted(4))?,
-                _ => values.push(self.value(depth)?),
+            match *self.remaining.first()? {
+                TC_ENDBLOCKDATA => return self.read_byte().map(drop),
+                TC_BLOCKDATA => _ = self.read_byte().and(self.read_length_prefixed(1))?,
+                TC_BLOCKDATALONG => _ = self.read_byte().and(self.read_length_prefixed(4))?,
+                _ => values.push(self.read_value(depth_left)?),
             }
         }
     }
 
-    fn typed(&mut self, kind: u8, depth: usize) -> Option<Value> {
-        let bytes = match kind {
-            b'L' | b'[' => return self.value(depth),
-            b'I' => return Some(Value::Number((self.number(4)? as i32).into())),
+    fn read_typed_value(&mut self, type_code: u8, depth_left: usize) -> Option<JavaValue> {
+        let bytes = match type_code {
+            b'L' | b'[' => return self.read_value(depth_left),
+            b'I' => return Some(JavaValue::Number((self.read_uint(4)? as i32).into())),
             b'J' => {
-                return Some(Value::Number(i64::from_be_bytes(self.rest.split_off(..8)?.try_into().ok()?)));
+                return Some(JavaValue::Number(i64::from_be_bytes(
+                    self.remaining.split_off(..8)?.try_into().ok()?,
+                )));
             }
             b'B' | b'Z' => 1,
             b'C' | b'S' => 2,
@@ -184,54 +196,66 @@ impl<'a> Stream<'a> {
             b'D' => 8,
             _ => return None,
         };
-        self.rest.split_off(..bytes).map(|_| Value::Other)
+        self.remaining.split_off(..bytes).map(|_| JavaValue::Other)
     }
 
-    fn byte(&mut self) -> Option<u8> {
-        self.rest.split_off_first().copied()
+    fn read_byte(&mut self) -> Option<u8> {
+        self.remaining.split_off_first().copied()
     }
 
     /// Reads a big-endian unsigned integer that is `bytes` bytes long.
-    fn number(&mut self, bytes: usize) -> Option<usize> {
-        Some(self.rest.split_off(..bytes)?.iter().fold(0, |number, byte| number << 8 | usize::from(*byte)))
+    fn read_uint(&mut self, bytes: usize) -> Option<usize> {
+        Some(
+            self.remaining
+                .split_off(..bytes)?
+                .iter()
+                .fold(0, |number, byte| number << 8 | usize::from(*byte)),
+        )
     }
 
-    fn counted(&mut self, length_bytes: usize) -> Option<&'a [u8]> {
-        let length = self.number(length_bytes)?;
-        self.rest.split_off(..length)
+    fn read_length_prefixed(&mut self, length_bytes: usize) -> Option<&'a [u8]> {
+        let length = self.read_uint(length_bytes)?;
+        self.remaining.split_off(..length)
     }
 
-    fn node(&self, value: Value) -> Option<&Node<'a>> {
-        if let Value::Handle(handle) = value { self.nodes.get(handle) } else { None }
+    fn resolve_handle(&self, value: JavaValue) -> Option<&HandleTarget<'a>> {
+        if let JavaValue::Handle(handle) = value { self.handles.get(handle) } else { None }
     }
 
-    fn text(&self, value: Value) -> Option<&'a [u8]> {
-        if let Node::Text(text) = self.node(value)? { Some(text) } else { None }
+    fn resolve_text(&self, value: JavaValue) -> Option<&'a [u8]> {
+        if let HandleTarget::Text(text) = self.resolve_handle(value)? { Some(text) } else { None }
     }
 
-    fn field(&self, object: Value, name: &str) -> Option<Value> {
-        let Node::Object { fields, .. } = self.node(object)? else { return None };
+    fn find_field(&self, object: JavaValue, name: &str) -> Option<JavaValue> {
+        let HandleTarget::Object { fields, .. } = self.resolve_handle(object)? else { return None };
         // Search from the end, so that a subclass's field hides a superclass's field of the same name.
-        fields.iter().rfind(|(held, _)| *held == name.as_bytes()).map(|(_, value)| *value)
+        fields.iter().rfind(|(field_name, _)| *field_name == name.as_bytes()).map(|(_, value)| *value)
     }
 
-    fn name(&self, user: Value) -> Option<String> {
-        let of_saml = || self.field(user, SAML_INDEXES).and(self.field(user, SAML_NAME));
-        let name =
-            self.field(user, USERNAME).or_else(|| self.oauth_name(user)).or_else(of_saml).unwrap_or(user);
+    fn user_name(&self, user: JavaValue) -> Option<String> {
+        let saml_name =
+            || self.find_field(user, SAML_INDEXES_FIELD).and(self.find_field(user, SAML_NAME_FIELD));
+        let name = self
+            .find_field(user, USERNAME_FIELD)
+            .or_else(|| self.oauth_user_name(user))
+            .or_else(saml_name)
+            .unwrap_or(user);
         // A boxed `Integer` or `Long` stores its number in the `value` field.
-        match self.field(name, "value").unwrap_or(name) {
-            Value::Number(number) => Some(number.to_string()),
-            text => Some(cesu8::from_java_cesu8(self.text(text)?).ok()?.into_owned()),
+        match self.find_field(name, "value").unwrap_or(name) {
+            JavaValue::Number(number) => Some(number.to_string()),
+            text => Some(cesu8::from_java_cesu8(self.resolve_text(text)?).ok()?.into_owned()),
         }
     }
 
-    fn oauth_name(&self, user: Value) -> Option<Value> {
-        let (key, map) = (self.text(self.field(user, NAME_KEY)?)?, self.field(user, ATTRIBUTES)?);
+    fn oauth_user_name(&self, user: JavaValue) -> Option<JavaValue> {
+        let key = self.resolve_text(self.find_field(user, OAUTH_NAME_KEY_FIELD)?)?;
+        let map = self.find_field(user, OAUTH_ATTRIBUTES_FIELD)?;
         // `Collections.unmodifiableMap` stores the wrapped map in the field `m`.
-        let Node::Object { written, .. } = self.node(self.field(map, "m").unwrap_or(map))? else {
+        let HandleTarget::Object { custom_values, .. } =
+            self.resolve_handle(self.find_field(map, "m").unwrap_or(map))?
+        else {
             return None;
         };
-        written.chunks_exact(2).find(|pair| self.text(pair[0]) == Some(key)).map(|pair| pair[1])
+        custom_values.chunks_exact(2).find(|pair| self.resolve_text(pair[0]) == Some(key)).map(|pair| pair[1])
     }
 }

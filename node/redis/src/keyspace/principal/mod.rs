@@ -16,44 +16,44 @@ use serde_json::Value;
 use super::json::may_be_json;
 
 /// The field that contains the user name if the path ends at an object, as in Spring Security's `User`.
-const USERNAME: &str = "username";
+const USERNAME_FIELD: &str = "username";
 /// The attribute map of a Spring Security OAuth or OpenID Connect user. `OAUTH_NAME_KEY_FIELD` says which
 /// attribute contains the user name.
-const ATTRIBUTES: &str = "attributes";
-const NAME_KEY: &str = "nameAttributeKey";
+const OAUTH_ATTRIBUTES_FIELD: &str = "attributes";
+const OAUTH_NAME_KEY_FIELD: &str = "nameAttributeKey";
 /// The name field of a SAML 2 user. It is used only if `SAML_INDEXES_FIELD` is present too, because in other
 /// objects `name` may not be unique.
-const SAML_NAME: &str = "name";
-const SAML_INDEXES: &str = "sessionIndexes";
+const SAML_NAME_FIELD: &str = "name";
+const SAML_INDEXES_FIELD: &str = "sessionIndexes";
 
 /// Extracts the user name from a hash field, like [`principal_in_value`]. If `path` is empty, the field may
 /// also contain the name as plain text.
-pub(super) fn name_in_field(bytes: &[u8], path: &[String]) -> Option<String> {
+pub(super) fn principal_in_hash_field(bytes: &[u8], path: &[String]) -> Option<String> {
     if path.is_empty() && !bytes.starts_with(java::MAGIC) {
         String::from_utf8(bytes.into()).ok()
     } else {
-        name_in(bytes, path)
+        principal_in_value(bytes, path)
     }
 }
 
 /// Extracts the user name at `path` in a serialized value. Returns an empty string if there is no user, and
 /// `None` if the value cannot be parsed.
-pub(super) fn name_in(bytes: &[u8], path: &[String]) -> Option<String> {
+pub(super) fn principal_in_value(bytes: &[u8], path: &[String]) -> Option<String> {
     match path {
         // Spring Session removes an attribute by writing an empty value.
         _ if bytes.is_empty() => Some(String::new()),
-        _ if bytes.starts_with(java::MAGIC) => java::name_at(bytes, path),
-        [key] if bytes.starts_with(pickle::MAGIC) => pickle::name_at(bytes, key),
+        _ if bytes.starts_with(java::MAGIC) => java::extract_principal(bytes, path),
+        [key] if bytes.starts_with(pickle::MAGIC) => pickle::extract_principal(bytes, key),
         _ if !may_be_json(bytes) => None,
-        _ => Some(json_name_at(&serde_json::from_slice(bytes).ok()?, path).unwrap_or_default()),
+        _ => Some(principal_in_json(&serde_json::from_slice(bytes).ok()?, path).unwrap_or_default()),
     }
 }
 
-fn json_name_at(document: &Value, path: &[String]) -> Option<String> {
-    let found = path.iter().try_fold(document, |value, name| value.get(name))?;
-    let of_oauth = || found.get(ATTRIBUTES)?.get(found.get(NAME_KEY)?.as_str()?);
-    let of_saml = || found.get(SAML_INDEXES).and(found.get(SAML_NAME));
-    match found.get(USERNAME).or_else(of_oauth).or_else(of_saml).unwrap_or(found) {
+fn principal_in_json(document: &Value, path: &[String]) -> Option<String> {
+    let user = path.iter().try_fold(document, |value, name| value.get(name))?;
+    let oauth_name = || user.get(OAUTH_ATTRIBUTES_FIELD)?.get(user.get(OAUTH_NAME_KEY_FIELD)?.as_str()?);
+    let saml_name = || user.get(SAML_INDEXES_FIELD).and(user.get(SAML_NAME_FIELD));
+    match user.get(USERNAME_FIELD).or_else(oauth_name).or_else(saml_name).unwrap_or(user) {
         Value::String(name) => Some(name.clone()),
         Value::Number(number) => Some(number.to_string()),
         _ => None,

@@ -13,7 +13,7 @@ pub(super) const MAGIC: &[u8] = &[0x80];
 const OPCODES_MAX: usize = 1 << 20;
 
 #[derive(Clone, Copy, PartialEq)]
-enum Item<'a> {
+enum StackItem<'a> {
     Text(&'a [u8]),
     Number(i32),
     Mark,
@@ -22,44 +22,46 @@ enum Item<'a> {
 
 /// Returns the string or integer stored under `key` in the top-level dictionary. Returns an empty string if
 /// there is none, and `None` if the pickle cannot be parsed.
-pub(super) fn name_at(mut rest: &[u8], key: &str) -> Option<String> {
-    let (mut stack, mut memo, mut found) = (Vec::new(), BTreeMap::new(), Item::Other);
+pub(super) fn extract_principal(mut rest: &[u8], key: &str) -> Option<String> {
+    let mut stack = Vec::new();
+    let mut memo = BTreeMap::new();
+    let mut principal = StackItem::Other;
     let rest = &mut rest;
     for _ in 0..OPCODES_MAX {
         let opcode = *rest.split_off_first()?;
         match opcode {
             // PROTO, FRAME
-            0x80 => _ = number(rest, 1)?,
-            0x95 => _ = number(rest, 8)?,
+            0x80 => _ = read_uint(rest, 1)?,
+            0x95 => _ = read_uint(rest, 8)?,
             // MEMOIZE, BINPUT, LONG_BINPUT
             0x94 => drop(memo.insert(memo.len(), *stack.last()?)),
-            b'q' => drop(memo.insert(number(rest, 1)?, *stack.last()?)),
-            b'r' => drop(memo.insert(number(rest, 4)?, *stack.last()?)),
+            b'q' => drop(memo.insert(read_uint(rest, 1)?, *stack.last()?)),
+            b'r' => drop(memo.insert(read_uint(rest, 4)?, *stack.last()?)),
             // BINGET, LONG_BINGET
-            b'h' => stack.push(*memo.get(&number(rest, 1)?)?),
-            b'j' => stack.push(*memo.get(&number(rest, 4)?)?),
+            b'h' => stack.push(*memo.get(&read_uint(rest, 1)?)?),
+            b'j' => stack.push(*memo.get(&read_uint(rest, 4)?)?),
             // SETITEM, SETITEMS
             b's' | b'u' => {
-                let pairs = if opcode == b's' { pop(&mut stack, 2)? } else { pop_marked(&mut stack)? };
-                let pair = pairs.chunks_exact(2).rfind(|pair| pair[0] == Item::Text(key.as_bytes()));
+                let pairs = if opcode == b's' { pop_items(&mut stack, 2)? } else { pop_to_mark(&mut stack)? };
+                let pair = pairs.chunks_exact(2).rfind(|pair| pair[0] == StackItem::Text(key.as_bytes()));
                 // Accept the key only in the top-level dictionary. A nested dictionary may contain user
                 // input, which must not set the principal.
-                found = pair.filter(|_| stack.len() == 1).map_or(found, |pair| pair[1]);
+                principal = pair.filter(|_| stack.len() == 1).map_or(principal, |pair| pair[1]);
             }
             // APPEND, BUILD, POP
-            b'a' | b'b' | b'0' => drop(pop(&mut stack, 1)?),
+            b'a' | b'b' | b'0' => drop(pop_items(&mut stack, 1)?),
             // APPENDS, ADDITEMS, POP_MARK
-            b'e' | 0x90 | b'1' => drop(pop_marked(&mut stack)?),
+            b'e' | 0x90 | b'1' => drop(pop_to_mark(&mut stack)?),
             // STOP
             b'.' => {
-                return match found {
-                    Item::Text(text) => String::from_utf8(text.to_vec()).ok(),
-                    Item::Number(number) => Some(number.to_string()),
-                    Item::Mark | Item::Other => Some(String::new()),
+                return match principal {
+                    StackItem::Text(text) => String::from_utf8(text.to_vec()).ok(),
+                    StackItem::Number(number) => Some(number.to_string()),
+                    StackItem::Mark | StackItem::Other => Some(String::new()),
                 };
             }
             _ => {
-                let item = item(opcode, rest, &mut stack)?;
+                let item = read_item(opcode, rest, &mut stack)?;
                 stack.push(item);
             }
         }
@@ -69,58 +71,58 @@ pub(super) fn name_at(mut rest: &[u8], key: &str) -> Option<String> {
 
 /// Executes an opcode that pushes one item, and returns that item. Consumes the opcode's argument from
 /// `rest`, or its operands from `stack`.
-fn item<'a>(opcode: u8, rest: &mut &'a [u8], stack: &mut Vec<Item<'a>>) -> Option<Item<'a>> {
-    let other = Some(Item::Other);
+fn read_item<'a>(opcode: u8, rest: &mut &'a [u8], stack: &mut Vec<StackItem<'a>>) -> Option<StackItem<'a>> {
+    let other = Some(StackItem::Other);
     match opcode {
-        b'(' => Some(Item::Mark),
+        b'(' => Some(StackItem::Mark),
         // SHORT_BINUNICODE, BINUNICODE
-        0x8c => counted(rest, 1).map(Item::Text),
-        b'X' => counted(rest, 4).map(Item::Text),
+        0x8c => read_length_prefixed(rest, 1).map(StackItem::Text),
+        b'X' => read_length_prefixed(rest, 4).map(StackItem::Text),
         // BININT1, BININT2, BININT
-        b'K' => Some(Item::Number(number(rest, 1)? as i32)),
-        b'M' => Some(Item::Number(number(rest, 2)? as i32)),
-        b'J' => Some(Item::Number(number(rest, 4)? as i32)),
+        b'K' => Some(StackItem::Number(read_uint(rest, 1)? as i32)),
+        b'M' => Some(StackItem::Number(read_uint(rest, 2)? as i32)),
+        b'J' => Some(StackItem::Number(read_uint(rest, 4)? as i32)),
         // NONE, NEWTRUE, NEWFALSE, EMPTY_LIST, EMPTY_TUPLE, EMPTY_DICT, EMPTY_SET
         b'N' | 0x88 | 0x89 | b']' | b')' | b'}' | 0x8f => other,
         // BINFLOAT
         b'G' => rest.split_off(..8).and(other),
         // SHORT_BINBYTES, LONG1; BINBYTES, LONG4; BYTEARRAY8
-        b'C' | 0x8a => counted(rest, 1).and(other),
-        b'B' | 0x8b => counted(rest, 4).and(other),
-        0x96 => counted(rest, 8).and(other),
+        b'C' | 0x8a => read_length_prefixed(rest, 1).and(other),
+        b'B' | 0x8b => read_length_prefixed(rest, 4).and(other),
+        0x96 => read_length_prefixed(rest, 8).and(other),
         // GLOBAL
-        b'c' => line(rest).and(line(rest)).and(other),
+        b'c' => read_line(rest).and(read_line(rest)).and(other),
         // TUPLE1; TUPLE2, STACK_GLOBAL, REDUCE, NEWOBJ; TUPLE3, NEWOBJ_EX
-        0x85 => pop(stack, 1).and(other),
-        0x86 | 0x93 | b'R' | 0x81 => pop(stack, 2).and(other),
-        0x87 | 0x92 => pop(stack, 3).and(other),
+        0x85 => pop_items(stack, 1).and(other),
+        0x86 | 0x93 | b'R' | 0x81 => pop_items(stack, 2).and(other),
+        0x87 | 0x92 => pop_items(stack, 3).and(other),
         // TUPLE, FROZENSET
-        b't' | 0x91 => pop_marked(stack).and(other),
+        b't' | 0x91 => pop_to_mark(stack).and(other),
         _ => None,
     }
 }
 
 /// Reads a little-endian unsigned integer that is `bytes` bytes long.
-fn number(rest: &mut &[u8], bytes: usize) -> Option<usize> {
+fn read_uint(rest: &mut &[u8], bytes: usize) -> Option<usize> {
     Some(rest.split_off(..bytes)?.iter().rfold(0, |number, byte| number << 8 | usize::from(*byte)))
 }
 
-fn counted<'a>(rest: &mut &'a [u8], length_bytes: usize) -> Option<&'a [u8]> {
-    let length = number(rest, length_bytes)?;
+fn read_length_prefixed<'a>(rest: &mut &'a [u8], length_bytes: usize) -> Option<&'a [u8]> {
+    let length = read_uint(rest, length_bytes)?;
     rest.split_off(..length)
 }
 
-fn line<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
+fn read_line<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
     let end = rest.iter().position(|byte| *byte == b'\n')?;
     rest.split_off(..=end)
 }
 
-fn pop<'a>(stack: &mut Vec<Item<'a>>, count: usize) -> Option<Vec<Item<'a>>> {
+fn pop_items<'a>(stack: &mut Vec<StackItem<'a>>, count: usize) -> Option<Vec<StackItem<'a>>> {
     Some(stack.split_off(stack.len().checked_sub(count)?))
 }
 
 /// Pops the topmost mark and all items above it, and returns those items.
-fn pop_marked<'a>(stack: &mut Vec<Item<'a>>) -> Option<Vec<Item<'a>>> {
-    let mark = stack.iter().rposition(|item| *item == Item::Mark)?;
+fn pop_to_mark<'a>(stack: &mut Vec<StackItem<'a>>) -> Option<Vec<StackItem<'a>>> {
+    let mark = stack.iter().rposition(|item| *item == StackItem::Mark)?;
     Some(stack.drain(mark..).skip(1).collect())
 }

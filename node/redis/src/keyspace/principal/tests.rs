@@ -1,65 +1,70 @@
 //! Tests for extracting the user name from Django and Spring sessions.
 
 use proptest::prelude::*;
-use sojourn_service::service::keys::VALUE;
+use sojourn_service::service::keys::VALUE_ATTRIBUTE;
 
 use super::*;
-use crate::rules::Rules;
+use crate::rules::KeyRules;
 
 /// A key name, and the attribute in which the session library stores the user.
-type Place = (&'static str, &'static str);
+type SessionLocation = (&'static str, &'static str);
 
-const DJANGO: Place = (":1:django.contrib.sessions.cache0123456789abcdefghijklmnopqrstuv", VALUE);
-const SPRING: Place =
+const DJANGO: SessionLocation =
+    (":1:django.contrib.sessions.cache0123456789abcdefghijklmnopqrstuv", VALUE_ATTRIBUTE);
+const SPRING: SessionLocation =
     ("spring:session:sessions:0b5b0a3e-3a0c-4f0b-9e0a-6d1c1c1c1c1c", "sessionAttr:SPRING_SECURITY_CONTEXT");
-const OWN_NAMESPACE: Place = ("shop:sessions:0b5b0a3e-3a0c-4f0b-9e0a-6d1c1c1c1c1c", SPRING.1);
+const SPRING_CUSTOM_NAMESPACE: SessionLocation =
+    ("shop:sessions:0b5b0a3e-3a0c-4f0b-9e0a-6d1c1c1c1c1c", SPRING.1);
 
-const SAMPLES: [(Place, &[u8], &str); 10] = [
+const SAMPLES: [(SessionLocation, &[u8], &str); 10] = [
     (DJANGO, include_bytes!("samples/django-2.pickle"), "42"),
     (DJANGO, include_bytes!("samples/django-5.pickle"), "42"),
     (DJANGO, b"\x80\x05}\x94.", ""),
     (DJANGO, br#"{"_auth_user_id": "42"}"#, "42"),
     (SPRING, include_bytes!("samples/user.ser"), "ädå😀"),
-    (OWN_NAMESPACE, include_bytes!("samples/oauth.ser"), "4711"),
+    (SPRING_CUSTOM_NAMESPACE, include_bytes!("samples/oauth.ser"), "4711"),
     (SPRING, br#"{"authentication":{"principal":{"username":"ada"}}}"#, "ada"),
     (SPRING, include_bytes!("samples/saml.ser"), "ada@example.com"),
     (SPRING, br#"{"authentication":{"principal":{"name":"ada","sessionIndexes":[]}}}"#, "ada"),
     (SPRING, br#"{"authentication":{"principal":{"name":"Ada","id":7}}}"#, ""),
 ];
 
-fn user((key, attribute): Place, value: &[u8]) -> Option<String> {
-    let rules = Rules::new(&[]);
-    let is_string = attribute == VALUE;
+fn extract_user((key, attribute): SessionLocation, value: &[u8]) -> Option<String> {
+    let rules = KeyRules::new(&[]);
+    let is_string = attribute == VALUE_ATTRIBUTE;
     let path = rules.principal_path(key.as_bytes(), is_string.then_some(value));
     if is_string {
-        return name_in(value, path);
+        return principal_in_value(value, path);
     }
-    name_in_field(value, path.strip_prefix(&[attribute.to_owned()])?)
+    principal_in_hash_field(value, path.strip_prefix(&[attribute.to_owned()])?)
 }
 
 #[test]
-fn the_user_is_found_and_a_value_that_is_cut_tells_nothing() {
-    for (place, value, name) in SAMPLES {
-        assert_eq!(user(place, value).as_deref(), Some(name));
-        assert!((1..value.len()).all(|bytes| user(place, &value[..bytes]).is_none()), "{name}");
+fn extracts_user_and_rejects_truncated_values() {
+    for (location, value, name) in SAMPLES {
+        assert_eq!(extract_user(location, value).as_deref(), Some(name));
+        assert!((1..value.len()).all(|bytes| extract_user(location, &value[..bytes]).is_none()), "{name}");
     }
-    assert_eq!(user(SPRING, b"").as_deref(), Some(""), "the attribute was removed");
+    assert_eq!(extract_user(SPRING, b"").as_deref(), Some(""), "the attribute was removed");
 }
 
 #[test]
-fn deep_nesting_takes_no_deep_stack() {
-    assert_eq!(user(SPRING, &[java::MAGIC, &[0x73; 500_000]].concat()), None);
-    assert_eq!(user(DJANGO, &[&b"\x80\x05N"[..], &[0x85; 500_000], b"."].concat()).as_deref(), Some(""));
+fn deep_nesting_does_not_overflow_stack() {
+    assert_eq!(extract_user(SPRING, &[java::MAGIC, &[0x73; 500_000]].concat()), None);
+    assert_eq!(
+        extract_user(DJANGO, &[&b"\x80\x05N"[..], &[0x85; 500_000], b"."].concat()).as_deref(),
+        Some("")
+    );
 }
 
 proptest! {
     #[test]
-    fn damaged_values_never_panic(
+    fn fuzz_corrupt_values_never_panic(
         (place, value, _) in prop::sample::select(SAMPLES.to_vec()),
         edits in prop::collection::vec(any::<(prop::sample::Index, u8)>(), 1..6),
     ) {
         let mut value = value.to_vec();
         edits.iter().for_each(|(at, byte)| *at.get_mut(&mut value) = *byte);
-        prop_assert!(user(place, &value).is_none_or(|name| name.len() <= value.len()));
+        prop_assert!(extract_user(place, &value).is_none_or(|name| name.len() <= value.len()));
     }
 }

@@ -8,39 +8,39 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use super::shape::{contains, is_base64url, is_uuid};
+use super::id_format::{contains, is_base64url, is_uuid};
 
 /// The maximum number of key families that are counted at the same time.
-const TRACKED_MAX: usize = 64;
+const TRACKED_FAMILIES_MAX: usize = 64;
 /// The maximum number of key families that are reported.
-const REPORTED_MAX: usize = 8;
+const REPORTED_FAMILIES_MAX: usize = 8;
 /// The minimum number of created keys for a key family to be reported.
 const REPORTED_KEYS_MIN: u64 = 100;
 /// A key family is reported only if it has at least `1 / REPORTED_SHARE_DIVISOR` of all counted keys. This
 /// filters out prefixes that wrongly include the start of an ID that happens to look like a word.
-const REPORTED_SHARE: u64 = 1000;
+const REPORTED_SHARE_DIVISOR: u64 = 1000;
 const PREFIX_LEN_MAX: usize = 64;
 const ID_LEN_MIN: usize = 16;
 const ID_LEN_MAX: usize = 256;
 /// Words in a prefix which indicate that a key is not a session, even though it ends with a generated ID.
-const OTHER_USES: [&[u8]; 6] = [b"lock", b"mutex", b"limit", b"throttle", b":expires:", b":index:"];
+const NON_SESSION_WORDS: [&[u8]; 6] = [b"lock", b"mutex", b"limit", b"throttle", b":expires:", b":index:"];
 
 /// Counts created keys by prefix, using the Misra-Gries algorithm. The counts are exact for up to
 /// `TRACKED_FAMILIES_MAX` families, and are lower bounds beyond that.
 #[derive(Debug, Default)]
-pub(crate) struct Families {
+pub(crate) struct KeyFamilyCounter {
     counts: BTreeMap<String, u64>,
-    total: u64,
+    total_keys: u64,
 }
 
-impl Families {
+impl KeyFamilyCounter {
     /// Counts a newly created key that has no logout rule.
     pub(crate) fn record(&mut self, name: &[u8]) {
         let Some(prefix) = session_prefix(name) else { return };
-        self.total += 1;
+        self.total_keys += 1;
         if let Some(count) = self.counts.get_mut(prefix) {
             *count += 1;
-        } else if self.counts.len() < TRACKED_MAX {
+        } else if self.counts.len() < TRACKED_FAMILIES_MAX {
             self.counts.insert(prefix.to_owned(), 1);
         } else {
             // The table is full, so decrement every count instead (Misra-Gries). Rare prefixes drop out, and
@@ -54,12 +54,12 @@ impl Families {
 
     /// Returns the prefix and the key count of each large family, largest first. The prefix is empty for keys
     /// that consist only of an ID.
-    pub(crate) fn largest(&self) -> Vec<(String, u64)> {
-        let threshold = REPORTED_KEYS_MIN.max(self.total / REPORTED_SHARE);
+    pub(crate) fn largest_families(&self) -> Vec<(String, u64)> {
+        let threshold = REPORTED_KEYS_MIN.max(self.total_keys / REPORTED_SHARE_DIVISOR);
         let large = self.counts.iter().filter(|(_, count)| **count >= threshold);
         let mut families: Vec<_> = large.map(|(prefix, count)| (prefix.clone(), *count)).collect();
         families.sort_by_key(|(_, count)| Reverse(*count));
-        families.truncate(REPORTED_MAX);
+        families.truncate(REPORTED_FAMILIES_MAX);
         families
     }
 }
@@ -71,28 +71,28 @@ fn session_prefix(name: &[u8]) -> Option<&str> {
         return None;
     }
     let mut segments = name.rsplit(|byte| !is_base64url(byte));
-    let id = strip_words(segments.next()?);
+    let id = strip_leading_words(segments.next()?);
     let prefix = &name[..name.len() - id.len()];
     let is_family = id.len() >= ID_LEN_MIN
         && prefix.len() <= PREFIX_LEN_MAX
         && prefix.iter().all(u8::is_ascii_graphic)
-        && segments.all(|segment| strip_words(segment).len() < ID_LEN_MIN)
-        && !has_other_use(prefix, id);
+        && segments.all(|segment| strip_leading_words(segment).len() < ID_LEN_MIN)
+        && !has_non_session_word(prefix, id);
     std::str::from_utf8(prefix).ok().filter(|_| is_family)
 }
 
-fn has_other_use(prefix: &[u8], id: &[u8]) -> bool {
+fn has_non_session_word(prefix: &[u8], id: &[u8]) -> bool {
     let mut buffer = [0; PREFIX_LEN_MAX];
     let lowercase = &mut buffer[..prefix.len()];
     lowercase.copy_from_slice(prefix);
     lowercase.make_ascii_lowercase();
     let has_lock_suffix = id.last_chunk::<4>().is_some_and(|end| end.eq_ignore_ascii_case(b"lock"));
-    has_lock_suffix || OTHER_USES.iter().any(|word| contains(lowercase, word))
+    has_lock_suffix || NON_SESSION_WORDS.iter().any(|word| contains(lowercase, word))
 }
 
 /// Removes leading words, such as `_oauth2_proxy-`, from a key segment. Splitting at `_` and `-` is not
 /// enough, because IDs can contain those characters too.
-fn strip_words(mut segment: &[u8]) -> &[u8] {
+fn strip_leading_words(mut segment: &[u8]) -> &[u8] {
     while !is_uuid(segment) {
         let separator = segment.iter().skip(1).position(|byte| matches!(byte, b'_' | b'-'));
         let Some((word, rest)) = separator.map(|index| segment.split_at(index + 1)) else { break };

@@ -1,10 +1,10 @@
 use super::*;
 
 const BASE64URL: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
-const HEX: &str = "9f86d081884c7d659a2feaa0c55ad015";
+const HEX_ID: &str = "9f86d081884c7d659a2feaa0c55ad015";
 
 /// Generates a deterministic ID of 32 base64url characters.
-fn id(seed: u64) -> String {
+fn generate_id(seed: u64) -> String {
     let mut state = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15);
     let next = |_| {
         state = (state ^ (state >> 29)).wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
@@ -13,7 +13,7 @@ fn id(seed: u64) -> String {
     (0..32).map(next).collect()
 }
 
-fn record(families: &mut Families, prefix: &str, keys: u64) {
+fn record_keys(families: &mut KeyFamilyCounter, prefix: &str, keys: u64) {
     for number in 0..keys {
         families.record(format!("{prefix}{number:032}").as_bytes());
     }
@@ -33,7 +33,7 @@ fn the_prefix_is_everything_before_the_id() {
     ];
     for prefix in prefixes {
         for id in
-            [HEX, "abcdefab-3a0c-4f0b-9e0a-6d1c1c1c1c1c", "x7Q-k_ZpL0aa-9RtY_3mNw2B", "0123456789abcdef"]
+            [HEX_ID, "abcdefab-3a0c-4f0b-9e0a-6d1c1c1c1c1c", "x7Q-k_ZpL0aa-9RtY_3mNw2B", "0123456789abcdef"]
         {
             assert_eq!(session_prefix(format!("{prefix}{id}").as_bytes()), Some(prefix), "{prefix}{id}");
         }
@@ -46,14 +46,14 @@ fn locks_and_other_keys_belong_to_no_family() {
         String::new(),
         "session:user:42".to_owned(),
         "settings:default_color_of_the_page".to_owned(),
-        format!("lock:{HEX}"),
-        format!("Redlock_{HEX}"),
-        format!("PHPREDIS_SESSION:{HEX}_LOCK"),
-        format!("_oauth2_proxy-{HEX}.lock"),
-        format!("spring:session:sessions:expires:{HEX}"),
-        format!("cart:{HEX}:{HEX}"),
-        format!("line\nbreak:{HEX}"),
-        format!("{}{HEX}", "long:".repeat(13)),
+        format!("lock:{HEX_ID}"),
+        format!("Redlock_{HEX_ID}"),
+        format!("PHPREDIS_SESSION:{HEX_ID}_LOCK"),
+        format!("_oauth2_proxy-{HEX_ID}.lock"),
+        format!("spring:session:sessions:expires:{HEX_ID}"),
+        format!("cart:{HEX_ID}:{HEX_ID}"),
+        format!("line\nbreak:{HEX_ID}"),
+        format!("{}{HEX_ID}", "long:".repeat(13)),
     ];
     for name in names {
         assert_eq!(session_prefix(name.as_bytes()), None, "{name}");
@@ -62,31 +62,31 @@ fn locks_and_other_keys_belong_to_no_family() {
 
 #[test]
 fn only_large_families_are_reported_largest_first() {
-    let mut families = Families::default();
-    record(&mut families, "small:", REPORTED_KEYS_MIN - 1);
-    record(&mut families, "large:", REPORTED_KEYS_MIN);
-    record(&mut families, "vast:", 500);
-    assert_eq!(families.largest(), [("vast:".to_owned(), 500), ("large:".to_owned(), 100)]);
+    let mut families = KeyFamilyCounter::default();
+    record_keys(&mut families, "small:", REPORTED_KEYS_MIN - 1);
+    record_keys(&mut families, "large:", REPORTED_KEYS_MIN);
+    record_keys(&mut families, "vast:", 500);
+    assert_eq!(families.largest_families(), [("vast:".to_owned(), 500), ("large:".to_owned(), 100)]);
 }
 
 #[test]
 fn no_part_of_an_id_is_reported() {
-    let mut families = Families::default();
+    let mut families = KeyFamilyCounter::default();
     for seed in 0..50_000 {
-        families.record(format!("app:{}", id(seed)).as_bytes());
+        families.record(format!("app:{}", generate_id(seed)).as_bytes());
     }
-    let largest = families.largest();
+    let largest = families.largest_families();
     assert!(matches!(&largest[..], [(prefix, 48_000..)] if prefix == "app:"), "{largest:?}");
 }
 
 #[test]
-fn a_large_family_stands_out_among_many_in_bounded_memory() {
-    let mut families = Families::default();
+fn finds_large_family_among_many_small_ones_in_bounded_memory() {
+    let mut families = KeyFamilyCounter::default();
     for tenant in 0..5000 {
-        record(&mut families, &format!("tenant:{tenant}:"), 1);
-        record(&mut families, "login:", 1);
-        assert!(families.counts.len() <= TRACKED_MAX);
+        record_keys(&mut families, &format!("tenant:{tenant}:"), 1);
+        record_keys(&mut families, "login:", 1);
+        assert!(families.counts.len() <= TRACKED_FAMILIES_MAX);
     }
-    let largest = families.largest();
+    let largest = families.largest_families();
     assert!(matches!(&largest[..], [(prefix, 4800..=5000)] if prefix == "login:"), "{largest:?}");
 }

@@ -5,19 +5,19 @@
 
 use mlua::{Lua, LuaString, MultiValue, Value};
 
-use crate::script::number::truncate;
-use crate::script::{failure, limits};
+use crate::script::number::truncate_to_i64;
+use crate::script::{errors, limits};
 
 /// The arguments of a library function. Positions start at 1, as in Lua's messages.
 pub(super) struct Arguments<'a> {
     lua: &'a Lua,
-    function: &'static str,
+    function_name: &'static str,
     values: MultiValue,
 }
 
 impl<'a> Arguments<'a> {
-    pub(super) fn new(lua: &'a Lua, function: &'static str, values: MultiValue) -> Self {
-        Self { lua, function, values }
+    pub(super) fn new(lua: &'a Lua, function_name: &'static str, values: MultiValue) -> Self {
+        Self { lua, function_name, values }
     }
 
     pub(super) fn count(&self) -> usize {
@@ -32,28 +32,31 @@ impl<'a> Arguments<'a> {
         // Check the deadline, because converting a long string is slow and a function may receive thousands
         // of them.
         limits::check(self.lua)?;
-        self.lua.coerce_number(self.value(position))?.ok_or_else(|| self.wrong_type(position, "number"))
+        self.lua.coerce_number(self.value(position))?.ok_or_else(|| self.wrong_type_error(position, "number"))
     }
 
     pub(super) fn integer(&self, position: usize) -> mlua::Result<i64> {
-        self.number(position).map(truncate)
+        self.number(position).map(truncate_to_i64)
     }
 
     pub(super) fn string(&self, position: usize) -> mlua::Result<LuaString> {
-        self.lua.coerce_string(self.value(position))?.ok_or_else(|| self.wrong_type(position, "string"))
+        self.lua.coerce_string(self.value(position))?.ok_or_else(|| self.wrong_type_error(position, "string"))
     }
 
-    pub(super) fn invalid(&self, position: usize, reason: &str) -> mlua::Error {
-        failure::located(self.lua, format!("bad argument #{position} to '{}' ({reason})", self.function))
+    pub(super) fn bad_argument_error(&self, position: usize, reason: &str) -> mlua::Error {
+        errors::error_with_position(
+            self.lua,
+            format!("bad argument #{position} to '{}' ({reason})", self.function_name),
+        )
     }
 
-    fn wrong_type(&self, position: usize, expected: &str) -> mlua::Error {
+    fn wrong_type_error(&self, position: usize, expected: &str) -> mlua::Error {
         let actual = match self.values.get(position - 1) {
             None => "no value",
             Some(Value::Integer(_)) => "number",
             Some(Value::LightUserData(_)) => "userdata",
             Some(value) => value.type_name(),
         };
-        self.invalid(position, &format!("{expected} expected, got {actual}"))
+        self.bad_argument_error(position, &format!("{expected} expected, got {actual}"))
     }
 }

@@ -6,21 +6,22 @@ use std::ops::{BitAnd, BitOr, BitXor, Not};
 
 use mlua::{Lua, Table};
 
-use super::{Arguments, define};
+use super::{Arguments, define_function};
 
 pub(super) fn create(lua: &Lua) -> mlua::Result<Table> {
     let library = lua.create_table()?;
     let unary = |name, operation: fn(i32) -> i32| {
-        define(lua, &library, name, move |_, arguments| bits(arguments, 1).map(operation))
+        define_function(lua, &library, name, move |_, arguments| i32_argument(arguments, 1).map(operation))
     };
     unary("tobit", std::convert::identity)?;
     unary("bnot", i32::not)?;
     unary("bswap", i32::swap_bytes)?;
 
     let variadic = |name, operation: fn(i32, i32) -> i32| {
-        define(lua, &library, name, move |_, arguments| {
-            (2..=arguments.count())
-                .try_fold(bits(arguments, 1)?, |result, at| Ok(operation(result, bits(arguments, at)?)))
+        define_function(lua, &library, name, move |_, arguments| {
+            (2..=arguments.count()).try_fold(i32_argument(arguments, 1)?, |result, at| {
+                Ok(operation(result, i32_argument(arguments, at)?))
+            })
         })
     };
     variadic("band", i32::bitand)?;
@@ -28,8 +29,8 @@ pub(super) fn create(lua: &Lua) -> mlua::Result<Table> {
     variadic("bxor", i32::bitxor)?;
 
     let shift = |name, operation: fn(i32, u32) -> i32| {
-        define(lua, &library, name, move |_, arguments| {
-            Ok(operation(bits(arguments, 1)?, bits(arguments, 2)?.cast_unsigned()))
+        define_function(lua, &library, name, move |_, arguments| {
+            Ok(operation(i32_argument(arguments, 1)?, i32_argument(arguments, 2)?.cast_unsigned()))
         })
     };
     shift("lshift", i32::wrapping_shl)?;
@@ -38,9 +39,9 @@ pub(super) fn create(lua: &Lua) -> mlua::Result<Table> {
     shift("rol", i32::rotate_left)?;
     shift("ror", i32::rotate_right)?;
 
-    define(lua, &library, "tohex", |_, arguments| {
-        let value = bits(arguments, 1)?;
-        let width = if arguments.count() < 2 { 8 } else { bits(arguments, 2)? };
+    define_function(lua, &library, "tohex", |_, arguments| {
+        let value = i32_argument(arguments, 1)?;
+        let width = if arguments.count() < 2 { 8 } else { i32_argument(arguments, 2)? };
         let mut digits = if width < 0 { format!("{value:08X}") } else { format!("{value:08x}") };
         Ok(digits.split_off(8 - width.unsigned_abs().min(8) as usize))
     })?;
@@ -48,6 +49,6 @@ pub(super) fn create(lua: &Lua) -> mlua::Result<Table> {
 }
 
 /// Returns the argument at `position`, rounded to the nearest integer and truncated to its low 32 bits.
-fn bits(arguments: &Arguments<'_>, position: usize) -> mlua::Result<i32> {
+fn i32_argument(arguments: &Arguments<'_>, position: usize) -> mlua::Result<i32> {
     Ok(arguments.number(position)?.round_ties_even() as i64 as i32)
 }

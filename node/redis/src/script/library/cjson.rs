@@ -7,10 +7,10 @@ use std::fmt;
 use mlua::{Lua, Table, Value};
 use serde::de::{self, DeserializeSeed, MapAccess, SeqAccess, Visitor};
 
-use super::{array_shape, check_buffer, define};
-use crate::script::failure::located;
+use super::{array_shape, check_buffer_size, define_function};
+use crate::script::errors::error_with_position;
 use crate::script::limits;
-use crate::script::number::format_general;
+use crate::script::number::format_significant_digits;
 use crate::script::values::as_number;
 
 /// The maximum nesting depth for encoding, which matches the limit that `serde_json` applies when decoding.
@@ -22,22 +22,22 @@ const SPARSE_LENGTH_MAX: usize = 10;
 
 pub(super) fn create(lua: &Lua) -> mlua::Result<Table> {
     let library = lua.create_table_from([("null", Value::NULL)])?;
-    define(lua, &library, "encode", |lua, arguments| {
+    define_function(lua, &library, "encode", |lua, arguments| {
         if arguments.count() != 1 {
-            return Err(arguments.invalid(1, "expected 1 argument"));
+            return Err(arguments.bad_argument_error(1, "expected 1 argument"));
         }
         let mut encoder = Encoder { lua, out: Vec::new() };
-        encoder.value(&arguments.value(1), 0)?;
+        encoder.encode_value(&arguments.value(1), 0)?;
         lua.create_string(encoder.out)
     })?;
-    define(lua, &library, "decode", |lua, arguments| {
+    define_function(lua, &library, "decode", |lua, arguments| {
         if arguments.count() != 1 {
-            return Err(arguments.invalid(1, "expected 1 argument"));
+            return Err(arguments.bad_argument_error(1, "expected 1 argument"));
         }
         let text = arguments.string(1)?.as_bytes();
         let mut parser = serde_json::Deserializer::from_slice(&text);
         let decoded = Decoder(lua).deserialize(&mut parser).and_then(|value| parser.end().map(|()| value));
-        decoded.map_err(|error| located(lua, error))
+        decoded.map_err(|error| error_with_position(lua, error))
     })?;
     Ok(library)
 }
@@ -48,31 +48,31 @@ struct Encoder<'a> {
 }
 
 impl Encoder<'_> {
-    fn value(&mut self, value: &Value, depth: usize) -> mlua::Result<()> {
+    fn encode_value(&mut self, value: &Value, depth: usize) -> mlua::Result<()> {
         limits::check(self.lua)?;
         match value {
             Value::Nil | Value::LightUserData(_) => self.out.extend(b"null"),
             Value::Boolean(true) => self.out.extend(b"true"),
             Value::Boolean(false) => self.out.extend(b"false"),
-            Value::String(text) => self.string(&text.as_bytes())?,
-            Value::Table(table) => self.table(table, depth + 1)?,
+            Value::String(text) => self.encode_string(&text.as_bytes())?,
+            Value::Table(table) => self.encode_table(table, depth + 1)?,
             other => match as_number(other) {
-                Some(number) => self.number(number)?,
-                None => return Err(self.unsupported(other.type_name(), "type not supported")),
+                Some(number) => self.encode_number(number)?,
+                None => return Err(self.cannot_serialize_error(other.type_name(), "type not supported")),
             },
         }
-        check_buffer(self.lua, self.out.len())
+        check_buffer_size(self.lua, self.out.len())
     }
 
-    fn number(&mut self, number: f64) -> mlua::Result<()> {
+    fn encode_number(&mut self, number: f64) -> mlua::Result<()> {
         if !number.is_finite() {
-            return Err(self.unsupported("number", "must not be NaN or Inf"));
+            return Err(self.cannot_serialize_error("number", "must not be NaN or Inf"));
         }
-        self.out.extend(format_general(number, SIGNIFICANT_DIGITS).bytes());
+        self.out.extend(format_significant_digits(number, SIGNIFICANT_DIGITS).bytes());
         Ok(())
     }
 
-    fn string(&mut self, bytes: &[u8]) -> mlua::Result<()> {
+    fn encode_string(&mut self, bytes: &[u8]) -> mlua::Result<()> {
         self.out.push(b'"');
         for &byte in bytes {
             match byte {
@@ -85,25 +85,28 @@ impl Encoder<'_> {
                 ..0x20 | 0x7F => self.out.extend(format!(r"\u{byte:04x}").bytes()),
                 _ => self.out.push(byte),
             }
-            check_buffer(self.lua, self.out.len())?;
+            check_buffer_size(self.lua, self.out.len())?;
         }
         self.out.push(b'"');
         Ok(())
     }
 
-    fn table(&mut self, table: &Table, depth: usize) -> mlua::Result<()> {
+    fn encode_table(&mut self, table: &Table, depth: usize) -> mlua::Result<()> {
         if depth > DEPTH_MAX {
-            return Err(located(self.lua, format!("Cannot serialise, excessive nesting ({depth})")));
+            return Err(error_with_position(
+                self.lua,
+                format!("Cannot serialise, excessive nesting ({depth})"),
+            ));
         }
         match array_shape(self.lua, table)? {
-            None | Some((0, _)) => self.object(table, depth),
+            None | Some((0, _)) => self.encode_object(table, depth),
             Some((length, count)) if length > SPARSE_LENGTH_MAX.max(2 * count) => {
-                Err(self.unsupported("table", "excessively sparse array"))
+                Err(self.cannot_serialize_error("table", "excessively sparse array"))
             }
             Some((length, _)) => {
                 for index in 1..=length {
                     self.out.push(if index == 1 { b'[' } else { b',' });
-                    self.value(&table.raw_get(index)?, depth)?;
+                    self.encode_value(&table.raw_get(index)?, depth)?;
                 }
                 self.out.push(b']');
                 Ok(())
@@ -111,7 +114,7 @@ impl Encoder<'_> {
         }
     }
 
-    fn object(&mut self, table: &Table, depth: usize) -> mlua::Result<()> {
+    fn encode_object(&mut self, table: &Table, depth: usize) -> mlua::Result<()> {
         self.out.push(b'{');
         for (index, entry) in table.pairs::<Value, Value>().enumerate() {
             let (name, value) = entry?;
@@ -119,23 +122,25 @@ impl Encoder<'_> {
                 self.out.push(b',');
             }
             if let Value::String(name) = &name {
-                self.string(&name.as_bytes())?;
+                self.encode_string(&name.as_bytes())?;
             } else if let Some(number) = as_number(&name) {
                 self.out.push(b'"');
-                self.number(number)?;
+                self.encode_number(number)?;
                 self.out.push(b'"');
             } else {
-                return Err(self.unsupported(name.type_name(), "table key must be a number or string"));
+                return Err(
+                    self.cannot_serialize_error(name.type_name(), "table key must be a number or string")
+                );
             }
             self.out.push(b':');
-            self.value(&value, depth)?;
+            self.encode_value(&value, depth)?;
         }
         self.out.push(b'}');
         Ok(())
     }
 
-    fn unsupported(&self, type_name: &str, reason: &str) -> mlua::Error {
-        located(self.lua, format!("Cannot serialise {type_name}: {reason}"))
+    fn cannot_serialize_error(&self, type_name: &str, reason: &str) -> mlua::Error {
+        error_with_position(self.lua, format!("Cannot serialise {type_name}: {reason}"))
     }
 }
 

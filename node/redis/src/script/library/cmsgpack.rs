@@ -5,20 +5,20 @@
 use mlua::{Lua, MultiValue, Table, Value};
 use rmp::{Marker, decode, encode};
 
-use super::{RESULTS_MAX, array_shape, check_buffer, define};
-use crate::script::failure::located;
+use super::{RESULTS_MAX, array_shape, check_buffer_size, define_function};
+use crate::script::errors::error_with_position;
 use crate::script::limits;
 
 /// The maximum nesting depth for encoding. As in Redis, deeper tables are encoded as nil.
 const ENCODED_DEPTH_MAX: usize = 16;
 const DECODED_DEPTH_MAX: usize = 128;
-const TRUNCATED: &str = "Missing bytes in input.";
+const TRUNCATED_INPUT_ERROR: &str = "Missing bytes in input.";
 
 pub(super) fn create(lua: &Lua) -> mlua::Result<Table> {
     let library = lua.create_table()?;
-    define(lua, &library, "pack", |lua, arguments| {
+    define_function(lua, &library, "pack", |lua, arguments| {
         if arguments.count() == 0 {
-            return Err(arguments.invalid(0, "MessagePack pack needs input."));
+            return Err(arguments.bad_argument_error(0, "MessagePack pack needs input."));
         }
         let mut out = Vec::new();
         for position in 1..=arguments.count() {
@@ -26,15 +26,15 @@ pub(super) fn create(lua: &Lua) -> mlua::Result<Table> {
         }
         lua.create_string(out)
     })?;
-    define(lua, &library, "unpack", |lua, arguments| {
+    define_function(lua, &library, "unpack", |lua, arguments| {
         let input = arguments.string(1)?.as_bytes();
         let mut decoder = Decoder { lua, input: &input };
         let mut values = MultiValue::new();
         while !decoder.input.is_empty() {
             if values.len() == RESULTS_MAX {
-                return Err(located(lua, "too many results to unpack"));
+                return Err(error_with_position(lua, "too many results to unpack"));
             }
-            values.push_back(decoder.value(0)?);
+            values.push_back(decoder.decode_value(0)?);
         }
         Ok(values)
     })?;
@@ -60,7 +60,7 @@ fn pack(lua: &Lua, value: &Value, depth: usize, out: &mut Vec<u8>) -> mlua::Resu
         Value::Table(table) if depth < ENCODED_DEPTH_MAX => pack_table(lua, table, depth + 1, out)?,
         _ => encode::write_nil(out)?,
     }
-    check_buffer(lua, out.len())
+    check_buffer_size(lua, out.len())
 }
 
 fn pack_table(lua: &Lua, table: &Table, depth: usize, out: &mut Vec<u8>) -> mlua::Result<()> {
@@ -86,15 +86,16 @@ impl<'a> Decoder<'a> {
     /// Runs `read` on the remaining input, and reports any failure as truncated input. No other failure is
     /// possible, because the caller checks the type marker first.
     fn read<T, E>(&mut self, read: impl FnOnce(&mut &'a [u8]) -> Result<T, E>) -> mlua::Result<T> {
-        read(&mut self.input).map_err(|_| located(self.lua, TRUNCATED))
+        read(&mut self.input).map_err(|_| error_with_position(self.lua, TRUNCATED_INPUT_ERROR))
     }
 
-    fn value(&mut self, depth: usize) -> mlua::Result<Value> {
+    fn decode_value(&mut self, depth: usize) -> mlua::Result<Value> {
         limits::check(self.lua)?;
         if depth > DECODED_DEPTH_MAX {
-            return Err(located(self.lua, "Input is nested too deeply."));
+            return Err(error_with_position(self.lua, "Input is nested too deeply."));
         }
-        let marker = self.input.first().ok_or_else(|| located(self.lua, TRUNCATED))?;
+        let marker =
+            self.input.first().ok_or_else(|| error_with_position(self.lua, TRUNCATED_INPUT_ERROR))?;
         Ok(match Marker::from_u8(*marker) {
             Marker::Null => self.read(decode::read_nil).map(|()| Value::Nil)?,
             Marker::True | Marker::False => Value::Boolean(self.read(decode::read_bool)?),
@@ -114,19 +115,19 @@ impl<'a> Decoder<'a> {
             Marker::FixArray(_) | Marker::Array16 | Marker::Array32 => {
                 let table = self.lua.create_table()?;
                 for index in 1..=self.read(decode::read_array_len)? {
-                    table.raw_set(index, self.value(depth + 1)?)?;
+                    table.raw_set(index, self.decode_value(depth + 1)?)?;
                 }
                 Value::Table(table)
             }
             Marker::FixMap(_) | Marker::Map16 | Marker::Map32 => {
                 let table = self.lua.create_table()?;
                 for _ in 0..self.read(decode::read_map_len)? {
-                    table.raw_set(self.value(depth + 1)?, self.value(depth + 1)?)?;
+                    table.raw_set(self.decode_value(depth + 1)?, self.decode_value(depth + 1)?)?;
                 }
                 Value::Table(table)
             }
             // Redis supports neither the binary nor the extension types.
-            _ => return Err(located(self.lua, "Bad data format in input.")),
+            _ => return Err(error_with_position(self.lua, "Bad data format in input.")),
         })
     }
 }

@@ -12,9 +12,9 @@ mod structs;
 
 use mlua::{IntoLuaMulti, Lua, Table};
 
-use super::{MEMORY_BYTES_MAX, failure, limits};
+use super::{MEMORY_BYTES_MAX, errors, limits};
 use arguments::Arguments;
-pub(super) use random::reset;
+pub(super) use random::reset_random_seed;
 pub(super) use search::create as create_search;
 
 /// The maximum number of values that one library function returns. mlua can reference only about 8,000 Lua
@@ -35,7 +35,7 @@ pub(super) fn create_all(lua: &Lua) -> mlua::Result<Table> {
     ])
 }
 
-fn define<R: IntoLuaMulti>(
+fn define_function<R: IntoLuaMulti>(
     lua: &Lua,
     library: &Table,
     name: &'static str,
@@ -47,8 +47,8 @@ fn define<R: IntoLuaMulti>(
 
 /// Fails if an encoder's buffer exceeds the script memory limit. Lua does not track these buffers, because
 /// they are outside its heap.
-fn check_buffer(lua: &Lua, bytes: usize) -> mlua::Result<()> {
-    if bytes > MEMORY_BYTES_MAX { Err(failure::located(lua, "not enough memory")) } else { Ok(()) }
+fn check_buffer_size(lua: &Lua, bytes: usize) -> mlua::Result<()> {
+    if bytes > MEMORY_BYTES_MAX { Err(errors::error_with_position(lua, "not enough memory")) } else { Ok(()) }
 }
 
 /// Returns the highest key and the number of keys in `table`, or `None` unless all keys are positive

@@ -10,10 +10,10 @@ use std::ops::Range;
 const CAPTURES_MAX: usize = 32;
 /// The maximum recursion depth of the matcher, as in Lua 5.2 and later.
 const DEPTH_MAX: usize = 200;
-const STEPS_PER_CHECK: usize = 4_096;
+const STEPS_PER_DEADLINE_CHECK: usize = 4_096;
 
 /// The index at which a match ends, or `None` if there is no match. The error is Lua's error message.
-type Matched = Result<Option<usize>, &'static str>;
+type MatchResult = Result<Option<usize>, &'static str>;
 
 #[derive(Clone)]
 pub(super) enum Capture {
@@ -29,8 +29,8 @@ pub(super) struct Matcher<'a> {
     is_anchored: bool,
     pub(super) captures: Vec<Capture>,
     depth: usize,
-    steps: usize,
-    has_time: &'a dyn Fn() -> bool,
+    steps_since_check: usize,
+    has_time_left: &'a dyn Fn() -> bool,
 }
 
 impl<'a> Matcher<'a> {
@@ -39,13 +39,21 @@ impl<'a> Matcher<'a> {
         text: &'a [u8],
         pattern: &'a [u8],
         may_anchor: bool,
-        has_time: &'a dyn Fn() -> bool,
+        has_time_left: &'a dyn Fn() -> bool,
     ) -> Self {
         // Lua 5.1 treats a pattern as a C string, so it ends at the first zero byte.
         let pattern = &pattern[..memchr::memchr(0, pattern).unwrap_or(pattern.len())];
         let is_anchored = may_anchor && pattern.starts_with(b"^");
         let pattern = &pattern[usize::from(is_anchored)..];
-        Self { text, pattern, is_anchored, captures: Vec::new(), depth: 0, steps: 0, has_time }
+        Self {
+            text,
+            pattern,
+            is_anchored,
+            captures: Vec::new(),
+            depth: 0,
+            steps_since_check: 0,
+            has_time_left,
+        }
     }
 
     pub(super) fn is_anchored(&self) -> bool {
@@ -57,7 +65,7 @@ impl<'a> Matcher<'a> {
         let starts = (from..=self.text.len()).take(if self.is_anchored { 1 } else { usize::MAX });
         for start in starts {
             self.captures.clear();
-            if let Some(end) = self.nested(start, 0)? {
+            if let Some(end) = self.match_nested(start, 0)? {
                 return Ok(Some(start..end));
             }
         }
@@ -65,11 +73,11 @@ impl<'a> Matcher<'a> {
     }
 
     /// Counts matching steps, and periodically fails if the script has run out of time.
-    pub(super) fn spend(&mut self, steps: usize) -> Result<(), &'static str> {
-        self.steps += steps;
-        if self.steps >= STEPS_PER_CHECK {
-            self.steps = 0;
-            if !(self.has_time)() {
+    pub(super) fn charge_steps(&mut self, steps: usize) -> Result<(), &'static str> {
+        self.steps_since_check += steps;
+        if self.steps_since_check >= STEPS_PER_DEADLINE_CHECK {
+            self.steps_since_check = 0;
+            if !(self.has_time_left)() {
                 return Err("the pattern takes too long to match");
             }
         }
@@ -77,61 +85,69 @@ impl<'a> Matcher<'a> {
     }
 
     /// Calls `match_rest` one recursion level deeper, and fails beyond `DEPTH_MAX`.
-    fn nested(&mut self, at: usize, item: usize) -> Matched {
+    fn match_nested(&mut self, text_index: usize, pattern_index: usize) -> MatchResult {
         if self.depth == DEPTH_MAX {
             return Err("pattern too complex");
         }
         self.depth += 1;
-        let end = self.match_rest(at, item);
+        let end = self.match_rest(text_index, pattern_index);
         self.depth -= 1;
         end
     }
 
     /// Matches the pattern from `pattern_index` against the text from `text_index`, and returns the index at
     /// which the match ends.
-    fn match_rest(&mut self, mut at: usize, mut item: usize) -> Matched {
+    fn match_rest(&mut self, mut text_index: usize, mut pattern_index: usize) -> MatchResult {
         loop {
-            self.spend(1)?;
-            let advanced = match self.pattern[item..] {
-                [] => return Ok(Some(at)),
-                [b'$'] => return Ok((at == self.text.len()).then_some(at)),
-                [b'(', b')', ..] => return self.open_capture(Capture::Position(at), at, item + 2),
-                [b'(', ..] => return self.open_capture(Capture::Open(at), at, item + 1),
-                [b')', ..] => return self.close_capture(at, item + 1),
-                [b'%', b'b', open, close, ..] => self.balanced(at, open, close)?.map(|end| (end, item + 4)),
+            self.charge_steps(1)?;
+            let advanced = match self.pattern[pattern_index..] {
+                [] => return Ok(Some(text_index)),
+                [b'$'] => return Ok((text_index == self.text.len()).then_some(text_index)),
+                [b'(', b')', ..] => {
+                    return self.open_capture(Capture::Position(text_index), text_index, pattern_index + 2);
+                }
+                [b'(', ..] => {
+                    return self.open_capture(Capture::Open(text_index), text_index, pattern_index + 1);
+                }
+                [b')', ..] => return self.close_capture(text_index, pattern_index + 1),
+                [b'%', b'b', open, close, ..] => {
+                    self.match_balanced(text_index, open, close)?.map(|end| (end, pattern_index + 4))
+                }
                 [b'%', b'b', ..] => return Err("unbalanced pattern"),
-                [b'%', b'f', b'[', ..] => self.frontier(at, item + 2)?.map(|next| (at, next)),
+                [b'%', b'f', b'[', ..] => {
+                    self.match_frontier(text_index, pattern_index + 2)?.map(|next| (text_index, next))
+                }
                 [b'%', b'f', ..] => return Err("missing '[' after '%f' in pattern"),
                 [b'%', digit @ b'0'..=b'9', ..] => {
-                    self.repeated_capture(at, digit)?.map(|end| (end, item + 2))
+                    self.match_backreference(text_index, digit)?.map(|end| (end, pattern_index + 2))
                 }
                 _ => {
-                    let class = self.class(item)?;
-                    let next = item + class.len();
+                    let class = self.parse_class(pattern_index)?;
+                    let next = pattern_index + class.len();
                     match self.pattern.get(next) {
-                        Some(b'*') => return self.longest(at, class, 0, next + 1),
-                        Some(b'+') => return self.longest(at, class, 1, next + 1),
-                        Some(b'-') => return self.shortest(at, class, next + 1),
+                        Some(b'*') => return self.match_greedy(text_index, class, 0, next + 1),
+                        Some(b'+') => return self.match_greedy(text_index, class, 1, next + 1),
+                        Some(b'-') => return self.match_lazy(text_index, class, next + 1),
                         Some(b'?') => {
-                            if self.accepts(class, at)?
-                                && let Some(end) = self.nested(at + 1, next + 1)?
+                            if self.class_matches_at(class, text_index)?
+                                && let Some(end) = self.match_nested(text_index + 1, next + 1)?
                             {
                                 return Ok(Some(end));
                             }
-                            Some((at, next + 1))
+                            Some((text_index, next + 1))
                         }
-                        _ => self.accepts(class, at)?.then_some((at + 1, next)),
+                        _ => self.class_matches_at(class, text_index)?.then_some((text_index + 1, next)),
                     }
                 }
             };
             let Some(positions) = advanced else { return Ok(None) };
-            (at, item) = positions;
+            (text_index, pattern_index) = positions;
         }
     }
 
     /// Returns the character class that starts at `pattern_index`.
-    fn class(&mut self, item: usize) -> Result<&'a [u8], &'static str> {
-        let rest = &self.pattern[item..];
+    fn parse_class(&mut self, pattern_index: usize) -> Result<&'a [u8], &'static str> {
+        let rest = &self.pattern[pattern_index..];
         let length = match rest {
             [b'%'] => return Err("malformed pattern (ends with '%')"),
             [b'%', ..] => 2,
@@ -148,83 +164,89 @@ impl<'a> Matcher<'a> {
             }
             _ => 1,
         };
-        self.spend(length)?;
+        self.charge_steps(length)?;
         Ok(&rest[..length])
     }
 
-    fn accepts(&mut self, class: &[u8], at: usize) -> Result<bool, &'static str> {
-        self.spend(class.len())?;
-        Ok(self.text.get(at).is_some_and(|byte| is_in_class(class, *byte)))
+    fn class_matches_at(&mut self, class: &[u8], text_index: usize) -> Result<bool, &'static str> {
+        self.charge_steps(class.len())?;
+        Ok(self.text.get(text_index).is_some_and(|byte| is_in_class(class, *byte)))
     }
 
-    fn longest(&mut self, at: usize, class: &[u8], count_min: usize, item: usize) -> Matched {
-        let mut end = at;
-        while self.accepts(class, end)? {
+    fn match_greedy(
+        &mut self,
+        text_index: usize,
+        class: &[u8],
+        count_min: usize,
+        pattern_index: usize,
+    ) -> MatchResult {
+        let mut end = text_index;
+        while self.class_matches_at(class, end)? {
             end += 1;
         }
-        for at in (at + count_min..=end).rev() {
-            if let Some(end) = self.nested(at, item)? {
+        for text_index in (text_index + count_min..=end).rev() {
+            if let Some(end) = self.match_nested(text_index, pattern_index)? {
                 return Ok(Some(end));
             }
         }
         Ok(None)
     }
 
-    fn shortest(&mut self, mut at: usize, class: &[u8], item: usize) -> Matched {
+    fn match_lazy(&mut self, mut text_index: usize, class: &[u8], pattern_index: usize) -> MatchResult {
         loop {
-            let end = self.nested(at, item)?;
-            if end.is_some() || !self.accepts(class, at)? {
+            let end = self.match_nested(text_index, pattern_index)?;
+            if end.is_some() || !self.class_matches_at(class, text_index)? {
                 return Ok(end);
             }
-            at += 1;
+            text_index += 1;
         }
     }
 
-    fn open_capture(&mut self, capture: Capture, at: usize, item: usize) -> Matched {
+    fn open_capture(&mut self, capture: Capture, text_index: usize, pattern_index: usize) -> MatchResult {
         if self.captures.len() == CAPTURES_MAX {
             return Err("too many captures");
         }
         self.captures.push(capture);
-        let end = self.nested(at, item)?;
+        let end = self.match_nested(text_index, pattern_index)?;
         if end.is_none() {
             self.captures.pop();
         }
         Ok(end)
     }
 
-    fn close_capture(&mut self, at: usize, item: usize) -> Matched {
+    fn close_capture(&mut self, text_index: usize, pattern_index: usize) -> MatchResult {
         let start_of = |(index, capture): (usize, &Capture)| match capture {
             Capture::Open(start) => Some((index, *start)),
             _ => None,
         };
         let (index, start) =
             self.captures.iter().enumerate().rev().find_map(start_of).ok_or("invalid pattern capture")?;
-        self.captures[index] = Capture::Text(start..at);
-        let end = self.nested(at, item)?;
+        self.captures[index] = Capture::Text(start..text_index);
+        let end = self.match_nested(text_index, pattern_index)?;
         if end.is_none() {
             self.captures[index] = Capture::Open(start);
         }
         Ok(end)
     }
 
-    fn repeated_capture(&mut self, at: usize, digit: u8) -> Matched {
+    fn match_backreference(&mut self, text_index: usize, digit: u8) -> MatchResult {
         let range = match digit.checked_sub(b'1').and_then(|index| self.captures.get(usize::from(index))) {
             Some(Capture::Text(range)) => range.clone(),
             Some(Capture::Position(_)) => return Ok(None),
             Some(Capture::Open(_)) | None => return Err("invalid capture index"),
         };
-        self.spend(range.len())?;
-        let end = at + range.len();
-        Ok(self.text[at..].starts_with(&self.text[range]).then_some(end))
+        self.charge_steps(range.len())?;
+        let end = text_index + range.len();
+        Ok(self.text[text_index..].starts_with(&self.text[range]).then_some(end))
     }
 
-    fn balanced(&mut self, at: usize, open: u8, close: u8) -> Matched {
-        if self.text.get(at) != Some(&open) {
+    fn match_balanced(&mut self, text_index: usize, open: u8, close: u8) -> MatchResult {
+        if self.text.get(text_index) != Some(&open) {
             return Ok(None);
         }
         let mut depth = 1;
-        for index in at + 1..self.text.len() {
-            self.spend(1)?;
+        for index in text_index + 1..self.text.len() {
+            self.charge_steps(1)?;
             let byte = self.text[index];
             depth += if byte == close { -1 } else { i32::from(byte == open) };
             if depth == 0 {
@@ -236,10 +258,11 @@ impl<'a> Matcher<'a> {
 
     /// Matches a `%f[set]` frontier: the byte at `text_index` is in the set, and the previous byte is not.
     /// Both ends of the text count as zero bytes. Returns the pattern index after the set.
-    fn frontier(&mut self, at: usize, item: usize) -> Matched {
-        let set = self.class(item)?;
+    fn match_frontier(&mut self, text_index: usize, pattern_index: usize) -> MatchResult {
+        let set = self.parse_class(pattern_index)?;
         let is_in_set = |byte: Option<&u8>| is_in_class(set, byte.copied().unwrap_or(0));
-        Ok((!is_in_set(self.text[..at].last()) && is_in_set(self.text.get(at))).then_some(item + set.len()))
+        Ok((!is_in_set(self.text[..text_index].last()) && is_in_set(self.text.get(text_index)))
+            .then_some(pattern_index + set.len()))
     }
 }
 
@@ -274,7 +297,7 @@ fn is_in_set(mut members: &[u8], byte: u8) -> bool {
 /// Returns whether `byte` is in the class `%name`, as `<ctype.h>` defines it for the C locale. An uppercase
 /// name negates the class.
 fn is_in_named_class(name: u8, byte: u8) -> bool {
-    let is_in = match name.to_ascii_lowercase() {
+    let is_member = match name.to_ascii_lowercase() {
         b'a' => byte.is_ascii_alphabetic(),
         b'c' => byte.is_ascii_control(),
         b'd' => byte.is_ascii_digit(),
@@ -287,5 +310,5 @@ fn is_in_named_class(name: u8, byte: u8) -> bool {
         b'z' => byte == 0,
         _ => return name == byte,
     };
-    is_in == name.is_ascii_lowercase()
+    is_member == name.is_ascii_lowercase()
 }

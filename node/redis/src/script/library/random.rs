@@ -8,8 +8,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use mlua::{Lua, Table};
 
-use super::define;
-use crate::script::failure;
+use super::define_function;
+use crate::script::errors;
 
 const MULTIPLIER: u64 = 0x5_DEEC_E66D;
 const INCREMENT: u64 = 0xB;
@@ -20,33 +20,33 @@ const OUTPUT_MAX: u64 = i32::MAX as u64;
 
 /// The generator state for scripts that have not called `math.randomseed`. It is global because script
 /// threads are short-lived. Concurrent scripts may get the same number.
-static UNSEEDED: AtomicU64 = AtomicU64::new(DEFAULT_SEED << 16 | SEED_LOW_BITS);
+static SHARED_STATE: AtomicU64 = AtomicU64::new(DEFAULT_SEED << 16 | SEED_LOW_BITS);
 
 thread_local! {
     static SEEDED: Cell<Option<u64>> = const { Cell::new(None) };
 }
 
 /// Discards the previous script's seed.
-pub(in crate::script) fn reset() {
+pub(in crate::script) fn reset_random_seed() {
     SEEDED.set(None);
 }
 
 pub(super) fn install(lua: &Lua, math: &Table) -> mlua::Result<()> {
-    define(lua, math, "randomseed", |_, arguments| {
+    define_function(lua, math, "randomseed", |_, arguments| {
         SEEDED.set(Some(u64::from(arguments.integer(1)? as u32) << 16 | SEED_LOW_BITS));
         Ok(())
     })?;
-    define(lua, math, "random", |lua, arguments| {
+    define_function(lua, math, "random", |lua, arguments| {
         let fraction = next_fraction();
         let bound = |position| arguments.integer(position).map(|bound| f64::from(bound as i32));
         let range = match arguments.count() {
             0 => return Ok(fraction),
             1 => 1.0..=bound(1)?,
             2 => bound(1)?..=bound(2)?,
-            _ => return Err(failure::located(lua, "wrong number of arguments")),
+            _ => return Err(errors::error_with_position(lua, "wrong number of arguments")),
         };
         if range.is_empty() {
-            return Err(arguments.invalid(arguments.count(), "interval is empty"));
+            return Err(arguments.bad_argument_error(arguments.count(), "interval is empty"));
         }
         Ok((fraction * (range.end() - range.start() + 1.0)).floor() + range.start())
     })
@@ -54,11 +54,11 @@ pub(super) fn install(lua: &Lua, math: &Table) -> mlua::Result<()> {
 
 /// Returns the next pseudorandom number in `[0, 1)`.
 fn next_fraction() -> f64 {
-    let previous = SEEDED.get().unwrap_or(UNSEEDED.load(Ordering::Relaxed));
+    let previous = SEEDED.get().unwrap_or(SHARED_STATE.load(Ordering::Relaxed));
     let state = previous.wrapping_mul(MULTIPLIER).wrapping_add(INCREMENT) & STATE_MASK;
     match SEEDED.get() {
         Some(_) => SEEDED.set(Some(state)),
-        None => UNSEEDED.store(state, Ordering::Relaxed),
+        None => SHARED_STATE.store(state, Ordering::Relaxed),
     }
     ((state >> 17) % OUTPUT_MAX) as f64 / OUTPUT_MAX as f64
 }

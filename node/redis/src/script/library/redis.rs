@@ -4,8 +4,8 @@
 
 use mlua::{Lua, Table, Value};
 
-use super::{Arguments, define};
-use crate::script::failure::coded;
+use super::{Arguments, define_function};
+use crate::script::errors::coded_error;
 use crate::script::sha1_hex;
 
 const CONSTANTS: [(&str, i32); 10] = [
@@ -25,33 +25,37 @@ const REPL_ALL: i32 = 3;
 pub(super) fn create(lua: &Lua) -> mlua::Result<Table> {
     let library = lua.create_table_from(CONSTANTS)?;
     library.raw_set("REDIS_VERSION", "7.0.0")?;
-    define(lua, &library, "error_reply", |lua, arguments| reply_table(lua, arguments, "err", with_code))?;
-    define(lua, &library, "status_reply", |lua, arguments| reply_table(lua, arguments, "ok", str::to_owned))?;
-    define(lua, &library, "sha1hex", |lua, arguments| {
+    define_function(lua, &library, "error_reply", |lua, arguments| {
+        reply_table(lua, arguments, "err", with_error_code)
+    })?;
+    define_function(lua, &library, "status_reply", |lua, arguments| {
+        reply_table(lua, arguments, "ok", str::to_owned)
+    })?;
+    define_function(lua, &library, "sha1hex", |lua, arguments| {
         if arguments.count() != 1 {
-            return Err(coded("ERR wrong number of arguments"));
+            return Err(coded_error("ERR wrong number of arguments"));
         }
         let text = lua.coerce_string(arguments.value(1))?;
         Ok(text.map_or_else(|| sha1_hex(b""), |text| sha1_hex(&text.as_bytes())))
     })?;
     // The message is dropped, because it may contain keys or session data.
-    define(lua, &library, "log", |_, arguments| match arguments.integer(1) {
-        _ if arguments.count() < 2 => Err(coded("ERR redis.log() requires two arguments or more.")),
+    define_function(lua, &library, "log", |_, arguments| match arguments.integer(1) {
+        _ if arguments.count() < 2 => Err(coded_error("ERR redis.log() requires two arguments or more.")),
         Ok(0..=3) => Ok(()),
-        Ok(_) => Err(coded("ERR Invalid debug level.")),
-        Err(_) => Err(coded("ERR First argument must be a number (log level).")),
+        Ok(_) => Err(coded_error("ERR Invalid debug level.")),
+        Err(_) => Err(coded_error("ERR First argument must be a number (log level).")),
     })?;
-    define(lua, &library, "setresp", |_, arguments| match arguments.integer(1) {
-        _ if arguments.count() != 1 => Err(coded("ERR redis.setresp() requires one argument.")),
+    define_function(lua, &library, "setresp", |_, arguments| match arguments.integer(1) {
+        _ if arguments.count() != 1 => Err(coded_error("ERR redis.setresp() requires one argument.")),
         Ok(2) => Ok(()),
-        Ok(3) => Err(coded("ERR redis.setresp(3) is not supported")),
-        _ => Err(coded("ERR RESP version must be 2 or 3.")),
+        Ok(3) => Err(coded_error("ERR redis.setresp(3) is not supported")),
+        _ => Err(coded_error("ERR RESP version must be 2 or 3.")),
     })?;
     // Sojourn always replicates all of a script's effects, so the replication settings change nothing.
-    define(lua, &library, "replicate_commands", |_, _| Ok(true))?;
-    define(lua, &library, "set_repl", |_, arguments| match arguments.integer(1) {
+    define_function(lua, &library, "replicate_commands", |_, _| Ok(true))?;
+    define_function(lua, &library, "set_repl", |_, arguments| match arguments.integer(1) {
         Ok(flags) if flags == i64::from(REPL_ALL) => Ok(()),
-        _ => Err(coded("ERR redis.set_repl() supports only redis.REPL_ALL")),
+        _ => Err(coded_error("ERR redis.set_repl() supports only redis.REPL_ALL")),
     })?;
     Ok(library)
 }
@@ -72,7 +76,7 @@ fn reply_table(
 
 /// Adds an error code to `message` if it needs one. As in Redis, the first of several words is the code, and
 /// a single word gets the code `ERR`.
-fn with_code(message: &str) -> String {
+fn with_error_code(message: &str) -> String {
     let message = message.strip_prefix('-').unwrap_or(message);
     let (code, text) = message.split_once(' ').unwrap_or(("ERR", message));
     format!("{code} {}", text.trim_matches(['\r', '\n']))

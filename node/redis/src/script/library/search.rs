@@ -8,30 +8,31 @@ use std::ops::Range;
 use mlua::{Lua, MultiValue, Table, Value};
 
 use super::pattern::{Capture, Matcher};
-use super::{Arguments, check_buffer, define};
-use crate::script::failure::located;
+use super::{Arguments, check_buffer_size, define_function};
+use crate::script::errors::error_with_position;
 use crate::script::limits;
 
 /// The characters with a special meaning in patterns. A pattern without any of them is searched for as plain
 /// text.
-const SPECIALS: &[u8] = b"^$*+?.([%-";
+const SPECIAL_CHARACTERS: &[u8] = b"^$*+?.([%-";
 
 pub(in crate::script) fn create(lua: &Lua) -> mlua::Result<Table> {
     let library = lua.create_table()?;
-    define(lua, &library, "find", find)?;
-    define(lua, &library, "match", |lua, arguments| {
-        search(lua, arguments, true, |_, captures| captures.values(true))
+    define_function(lua, &library, "find", find)?;
+    define_function(lua, &library, "match", |lua, arguments| {
+        find_first_match(lua, arguments, true, |_, captures| captures.capture_values(true))
     })?;
-    define(lua, &library, "gsub", substitute)?;
+    define_function(lua, &library, "gsub", substitute)?;
     // `sandbox.lua` builds `gmatch` and `gsub` on `next`. Argument 4 says whether `^` is an anchor. Argument
     // 5 requests only the first capture: a replacement table uses no other, so Lua does not report an
     // unfinished later capture.
-    define(lua, &library, "next", |lua, arguments| {
+    define_function(lua, &library, "next", |lua, arguments| {
         let may_anchor = arguments.value(4) == Value::Boolean(true);
-        search(lua, arguments, may_anchor, |found, captures| {
+        find_first_match(lua, arguments, may_anchor, |match_range, captures| {
             let is_first_only = arguments.value(5) == Value::Boolean(true);
-            let values = if is_first_only { captures.first(1) } else { captures.values(true) };
-            Ok(with_positions(found, values?))
+            let values =
+                if is_first_only { captures.first_capture_values(1) } else { captures.capture_values(true) };
+            Ok(prepend_positions(match_range, values?))
         })
     })?;
     Ok(library)
@@ -41,33 +42,40 @@ fn find(lua: &Lua, arguments: &Arguments<'_>) -> mlua::Result<MultiValue> {
     let text = arguments.string(1)?.as_bytes();
     let pattern = arguments.string(2)?.as_bytes();
     let is_plain = !matches!(arguments.value(4), Value::Nil | Value::Boolean(false));
-    if !is_plain && pattern.iter().take_while(|byte| **byte != 0).any(|byte| SPECIALS.contains(byte)) {
-        return search(lua, arguments, true, |found, captures| {
-            Ok(with_positions(found, captures.values(false)?))
+    if !is_plain
+        && pattern.iter().take_while(|byte| **byte != 0).any(|byte| SPECIAL_CHARACTERS.contains(byte))
+    {
+        return find_first_match(lua, arguments, true, |match_range, captures| {
+            Ok(prepend_positions(match_range, captures.capture_values(false)?))
         });
     }
     let from = start_index(arguments, text.len())?;
     // `memmem` takes linear time, unlike Lua's own search.
     let start = memchr::memmem::find(&text[from..], &pattern).map(|offset| from + offset);
-    Ok(start.map_or_else(no_match, |start| with_positions(start..start + pattern.len(), MultiValue::new())))
+    Ok(start
+        .map_or_else(no_match, |start| prepend_positions(start..start + pattern.len(), MultiValue::new())))
 }
 
 /// Searches Lua argument 1 (the text) for argument 2 (the pattern), starting at argument 3. Passes the first
 /// match to `build_results`, or returns nil if there is none.
-fn search(
+fn find_first_match(
     lua: &Lua,
     arguments: &Arguments<'_>,
     may_anchor: bool,
-    results: impl FnOnce(Range<usize>, &Captures<'_>) -> mlua::Result<MultiValue>,
+    build_results: impl FnOnce(Range<usize>, &PatternMatch<'_>) -> mlua::Result<MultiValue>,
 ) -> mlua::Result<MultiValue> {
     let text = arguments.string(1)?.as_bytes();
     let pattern = arguments.string(2)?.as_bytes();
     let has_time = || limits::check(lua).is_ok();
     let mut matcher = Matcher::new(&text, &pattern, may_anchor, &has_time);
-    match matcher.search(start_index(arguments, text.len())?).map_err(|error| located(lua, error))? {
-        Some(found) => {
-            results(found.clone(), &Captures { lua, text: &text, found, captures: &matcher.captures })
-        }
+    match matcher
+        .search(start_index(arguments, text.len())?)
+        .map_err(|error| error_with_position(lua, error))?
+    {
+        Some(match_range) => build_results(
+            match_range.clone(),
+            &PatternMatch { lua, text: &text, match_range, captures: &matcher.captures },
+        ),
         None => Ok(no_match()),
     }
 }
@@ -76,8 +84,10 @@ fn search(
 fn substitute(lua: &Lua, arguments: &Arguments<'_>) -> mlua::Result<(mlua::LuaString, usize)> {
     let text = arguments.string(1)?.as_bytes();
     let pattern = arguments.string(2)?.as_bytes();
-    let template =
-        arguments.string(3).map_err(|_| arguments.invalid(3, "string/function/table expected"))?.as_bytes();
+    let template = arguments
+        .string(3)
+        .map_err(|_| arguments.bad_argument_error(3, "string/function/table expected"))?
+        .as_bytes();
     let count_max = if arguments.value(4).is_nil() { i64::MAX } else { arguments.integer(4)? };
     let has_time = || limits::check(lua).is_ok();
     let mut matcher = Matcher::new(&text, &pattern, true, &has_time);
@@ -88,15 +98,16 @@ fn substitute(lua: &Lua, arguments: &Arguments<'_>) -> mlua::Result<(mlua::LuaSt
     let mut from = 0;
     let mut count = 0;
     while count < count_max
-        && let Some(found) = matcher.search(from).map_err(|error| located(lua, error))?
+        && let Some(match_range) = matcher.search(from).map_err(|error| error_with_position(lua, error))?
     {
-        matcher.spend(template.len()).map_err(|error| located(lua, error))?;
-        out.extend(&text[copied..found.start]);
-        copied = found.end;
+        matcher.charge_steps(template.len()).map_err(|error| error_with_position(lua, error))?;
+        out.extend(&text[copied..match_range.start]);
+        copied = match_range.end;
         // Skip one byte after an empty match, or the search would find the same match forever.
-        from = found.end + usize::from(found.is_empty());
+        from = match_range.end + usize::from(match_range.is_empty());
         count += 1;
-        Captures { lua, text: &text, found, captures: &matcher.captures }.expand(&template, &mut out)?;
+        PatternMatch { lua, text: &text, match_range, captures: &matcher.captures }
+            .expand_template(&template, &mut out)?;
     }
     out.extend(&text[copied..]);
     Ok((lua.create_string(out)?, count))
@@ -110,9 +121,9 @@ fn start_index(arguments: &Arguments<'_>, length: usize) -> mlua::Result<usize> 
     Ok(index.clamp(0, length as i64) as usize)
 }
 
-fn with_positions(found: Range<usize>, mut values: MultiValue) -> MultiValue {
-    values.push_front(Value::Number(found.end as f64));
-    values.push_front(Value::Number((found.start + 1) as f64));
+fn prepend_positions(match_range: Range<usize>, mut values: MultiValue) -> MultiValue {
+    values.push_front(Value::Number(match_range.end as f64));
+    values.push_front(Value::Number((match_range.start + 1) as f64));
     values
 }
 
@@ -121,32 +132,32 @@ fn no_match() -> MultiValue {
 }
 
 /// The range and the captures of one match.
-struct Captures<'a> {
+struct PatternMatch<'a> {
     lua: &'a Lua,
     text: &'a [u8],
-    found: Range<usize>,
+    match_range: Range<usize>,
     captures: &'a [Capture],
 }
 
-impl Captures<'_> {
+impl PatternMatch<'_> {
     /// Returns capture `index`: `Ok` with its text, or `Err` with the position for a position capture. If the
     /// pattern has no captures, capture 0 is the whole match.
-    fn get(&self, index: usize) -> mlua::Result<Result<&[u8], usize>> {
+    fn capture(&self, index: usize) -> mlua::Result<Result<&[u8], usize>> {
         match self.captures.get(index) {
             Some(Capture::Text(range)) => Ok(Ok(&self.text[range.clone()])),
             Some(Capture::Position(at)) => Ok(Err(at + 1)),
-            Some(Capture::Open(_)) => Err(located(self.lua, "unfinished capture")),
-            None if index == 0 => Ok(Ok(&self.text[self.found.clone()])),
-            None => Err(located(self.lua, "invalid capture index")),
+            Some(Capture::Open(_)) => Err(error_with_position(self.lua, "unfinished capture")),
+            None if index == 0 => Ok(Ok(&self.text[self.match_range.clone()])),
+            None => Err(error_with_position(self.lua, "invalid capture index")),
         }
     }
 
-    fn values(&self, at_least_one: bool) -> mlua::Result<MultiValue> {
-        self.first(self.captures.len().max(at_least_one.into()))
+    fn capture_values(&self, at_least_one: bool) -> mlua::Result<MultiValue> {
+        self.first_capture_values(self.captures.len().max(at_least_one.into()))
     }
 
-    fn first(&self, count: usize) -> mlua::Result<MultiValue> {
-        let value = |index| match self.get(index)? {
+    fn first_capture_values(&self, count: usize) -> mlua::Result<MultiValue> {
+        let value = |index| match self.capture(index)? {
             Ok(text) => self.lua.create_string(text).map(Value::String),
             Err(position) => Ok(Value::Number(position as f64)),
         };
@@ -154,20 +165,20 @@ impl Captures<'_> {
     }
 
     /// Appends `template` to `out`, with `%0` to `%9` replaced by the match and its captures.
-    fn expand(&self, template: &[u8], out: &mut Vec<u8>) -> mlua::Result<()> {
+    fn expand_template(&self, template: &[u8], out: &mut Vec<u8>) -> mlua::Result<()> {
         let mut bytes = template.iter().copied();
         while let Some(byte) = bytes.next() {
             // After a trailing `%`, Lua reads the C string's terminating zero byte.
             match (byte == b'%').then(|| bytes.next().unwrap_or(0)) {
                 None => out.push(byte),
-                Some(b'0') => out.extend(&self.text[self.found.clone()]),
-                Some(digit @ b'1'..=b'9') => match self.get(usize::from(digit - b'1'))? {
+                Some(b'0') => out.extend(&self.text[self.match_range.clone()]),
+                Some(digit @ b'1'..=b'9') => match self.capture(usize::from(digit - b'1'))? {
                     Ok(text) => out.extend(text),
                     Err(position) => out.extend(position.to_string().bytes()),
                 },
                 Some(escaped) => out.push(escaped),
             }
-            check_buffer(self.lua, out.len())?;
+            check_buffer_size(self.lua, out.len())?;
         }
         Ok(())
     }

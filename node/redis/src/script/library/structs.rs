@@ -5,48 +5,52 @@
 
 use mlua::{Lua, MultiValue, Table, Value};
 
-use super::{Arguments, RESULTS_MAX, check_buffer, define};
-use crate::script::failure::located;
+use super::{Arguments, RESULTS_MAX, check_buffer_size, define_function};
+use crate::script::errors::error_with_position;
 use crate::script::values::as_number;
 
 pub(super) fn create(lua: &Lua) -> mlua::Result<Table> {
     let library = lua.create_table()?;
-    define(lua, &library, "pack", |lua, arguments| lua.create_string(pack(lua, arguments)?))?;
-    define(lua, &library, "unpack", unpack)?;
-    define(lua, &library, "size", |_, arguments| {
+    define_function(lua, &library, "pack", |lua, arguments| lua.create_string(pack(lua, arguments)?))?;
+    define_function(lua, &library, "unpack", unpack)?;
+    define_function(lua, &library, "size", |_, arguments| {
         parse_format(arguments)?.iter().try_fold(0, |total, field| match field.kind {
-            Kind::Terminated => Err(arguments.invalid(1, "option 's' has no fixed size")),
-            Kind::Chars if field.size == 0 => Err(arguments.invalid(1, "option 'c0' has no fixed size")),
-            _ => Ok(total + field.size),
+            FieldKind::NulTerminatedString => {
+                Err(arguments.bad_argument_error(1, "option 's' has no fixed size"))
+            }
+            FieldKind::FixedString if field.size_bytes == 0 => {
+                Err(arguments.bad_argument_error(1, "option 'c0' has no fixed size"))
+            }
+            _ => Ok(total + field.size_bytes),
         })
     })?;
     Ok(library)
 }
 
 #[derive(Clone, Copy, PartialEq)]
-enum Kind {
+enum FieldKind {
     Signed,
     Unsigned,
     Float,
     Padding,
     /// A fixed-size string. Size 0 means the whole string when packing. When unpacking, it means that the
     /// previous value is the length.
-    Chars,
-    Terminated,
+    FixedString,
+    NulTerminatedString,
 }
 
 struct Field {
-    kind: Kind,
-    size: usize,
+    kind: FieldKind,
+    size_bytes: usize,
     is_big_endian: bool,
 }
 
 impl Field {
     fn write_bits(&self, bits: u64, out: &mut Vec<u8>) {
         if self.is_big_endian {
-            out.extend(&bits.to_be_bytes()[8 - self.size..]);
+            out.extend(&bits.to_be_bytes()[8 - self.size_bytes..]);
         } else {
-            out.extend(&bits.to_le_bytes()[..self.size]);
+            out.extend(&bits.to_le_bytes()[..self.size_bytes]);
         }
     }
 
@@ -54,11 +58,11 @@ impl Field {
         let append = |bits: u64, byte: &u8| bits << 8 | u64::from(*byte);
         let bits =
             if self.is_big_endian { bytes.iter().fold(0, append) } else { bytes.iter().rfold(0, append) };
-        let unused_bits = 64 - 8 * self.size;
+        let unused_bits = 64 - 8 * self.size_bytes;
         match self.kind {
-            Kind::Float if self.size == 4 => f32::from_bits(bits as u32).into(),
-            Kind::Float => f64::from_bits(bits),
-            Kind::Signed => ((bits << unused_bits).cast_signed() >> unused_bits) as f64,
+            FieldKind::Float if self.size_bytes == 4 => f32::from_bits(bits as u32).into(),
+            FieldKind::Float => f64::from_bits(bits),
+            FieldKind::Signed => ((bits << unused_bits).cast_signed() >> unused_bits) as f64,
             _ => bits as f64,
         }
     }
@@ -67,7 +71,7 @@ impl Field {
 fn parse_format(arguments: &Arguments<'_>) -> mlua::Result<Vec<Field>> {
     let format = arguments.string(1)?.as_bytes();
     if format.len() > RESULTS_MAX {
-        return Err(arguments.invalid(1, "format too long"));
+        return Err(arguments.bad_argument_error(1, "format too long"));
     }
     let mut options = format.iter().copied().peekable();
     let mut is_big_endian = false;
@@ -78,7 +82,7 @@ fn parse_format(arguments: &Arguments<'_>) -> mlua::Result<Vec<Field>> {
             let digits = digits.map(|digit| u32::from(digit - b'0'));
             digits.reduce(|size, digit| size.saturating_mul(10).saturating_add(digit)).unwrap_or(default)
         };
-        let integer = if option.is_ascii_lowercase() { Kind::Signed } else { Kind::Unsigned };
+        let integer = if option.is_ascii_lowercase() { FieldKind::Signed } else { FieldKind::Unsigned };
         let (kind, size) = match option {
             b' ' => continue,
             b'<' | b'>' => {
@@ -90,19 +94,19 @@ fn parse_format(arguments: &Arguments<'_>) -> mlua::Result<Vec<Field>> {
             b'l' | b'L' | b'T' => (integer, 8),
             b'i' | b'I' => match size_or(4) {
                 size @ 1..=8 => (integer, size),
-                _ => return Err(arguments.invalid(1, "integer size must be 1 to 8")),
+                _ => return Err(arguments.bad_argument_error(1, "integer size must be 1 to 8")),
             },
-            b'f' => (Kind::Float, 4),
-            b'd' => (Kind::Float, 8),
-            b'x' => (Kind::Padding, 1),
-            b'c' => (Kind::Chars, size_or(1)),
-            b's' => (Kind::Terminated, 0),
+            b'f' => (FieldKind::Float, 4),
+            b'd' => (FieldKind::Float, 8),
+            b'x' => (FieldKind::Padding, 1),
+            b'c' => (FieldKind::FixedString, size_or(1)),
+            b's' => (FieldKind::NulTerminatedString, 0),
             _ => {
                 let reason = format!("invalid format option '{}'", option.escape_ascii());
-                return Err(arguments.invalid(1, &reason));
+                return Err(arguments.bad_argument_error(1, &reason));
             }
         };
-        fields.push(Field { kind, size: size as usize, is_big_endian });
+        fields.push(Field { kind, size_bytes: size as usize, is_big_endian });
     }
     Ok(fields)
 }
@@ -111,26 +115,29 @@ fn pack(lua: &Lua, arguments: &Arguments<'_>) -> mlua::Result<Vec<u8>> {
     let mut out = Vec::new();
     let mut position = 1;
     for field in parse_format(arguments)? {
-        position += usize::from(field.kind != Kind::Padding);
+        position += usize::from(field.kind != FieldKind::Padding);
         match field.kind {
-            Kind::Padding => out.push(0),
-            Kind::Signed | Kind::Unsigned | Kind::Float => {
+            FieldKind::Padding => out.push(0),
+            FieldKind::Signed | FieldKind::Unsigned | FieldKind::Float => {
                 let number = arguments.number(position)?;
                 let bits = match field.kind {
-                    Kind::Float if field.size == 4 => (number as f32).to_bits().into(),
-                    Kind::Float => number.to_bits(),
+                    FieldKind::Float if field.size_bytes == 4 => (number as f32).to_bits().into(),
+                    FieldKind::Float => number.to_bits(),
                     _ => number as i128 as u64,
                 };
                 field.write_bits(bits, &mut out);
             }
-            Kind::Chars | Kind::Terminated => {
+            FieldKind::FixedString | FieldKind::NulTerminatedString => {
                 let text = arguments.string(position)?.as_bytes();
-                let size = if field.size == 0 { text.len() } else { field.size };
-                out.extend(text.get(..size).ok_or_else(|| arguments.invalid(position, "string too short"))?);
-                out.extend((field.kind == Kind::Terminated).then_some(0));
+                let size = if field.size_bytes == 0 { text.len() } else { field.size_bytes };
+                out.extend(
+                    text.get(..size)
+                        .ok_or_else(|| arguments.bad_argument_error(position, "string too short"))?,
+                );
+                out.extend((field.kind == FieldKind::NulTerminatedString).then_some(0));
             }
         }
-        check_buffer(lua, out.len())?;
+        check_buffer_size(lua, out.len())?;
     }
     Ok(out)
 }
@@ -141,29 +148,31 @@ fn unpack(lua: &Lua, arguments: &Arguments<'_>) -> mlua::Result<MultiValue> {
     let data = arguments.string(2)?.as_bytes();
     let start = if arguments.value(3).is_nil() { 1 } else { arguments.integer(3)? };
     if start < 1 {
-        return Err(arguments.invalid(3, "offset must be 1 or greater"));
+        return Err(arguments.bad_argument_error(3, "offset must be 1 or greater"));
     }
-    let too_short = || arguments.invalid(2, "data string too short");
+    let too_short = || arguments.bad_argument_error(2, "data string too short");
     let mut rest = data.get(start as usize - 1..).ok_or_else(too_short)?;
     let mut values = MultiValue::new();
     for field in parse_format(arguments)? {
         let size = match field.kind {
-            Kind::Chars if field.size == 0 => {
+            FieldKind::FixedString if field.size_bytes == 0 => {
                 let size = values.pop_back().as_ref().and_then(as_number);
-                size.ok_or_else(|| located(lua, "format 'c0' needs a previous size"))? as usize
+                size.ok_or_else(|| error_with_position(lua, "format 'c0' needs a previous size"))? as usize
             }
-            Kind::Terminated => {
+            FieldKind::NulTerminatedString => {
                 let end = rest.iter().position(|byte| *byte == 0);
-                end.ok_or_else(|| located(lua, "unfinished string in data"))? + 1
+                end.ok_or_else(|| error_with_position(lua, "unfinished string in data"))? + 1
             }
-            _ => field.size,
+            _ => field.size_bytes,
         };
         let bytes = rest.split_off(..size).ok_or_else(too_short)?;
         values.push_back(match field.kind {
-            Kind::Padding => continue,
-            Kind::Chars => Value::String(lua.create_string(bytes)?),
-            Kind::Terminated => Value::String(lua.create_string(&bytes[..size - 1])?),
-            Kind::Signed | Kind::Unsigned | Kind::Float => Value::Number(field.read_number(bytes)),
+            FieldKind::Padding => continue,
+            FieldKind::FixedString => Value::String(lua.create_string(bytes)?),
+            FieldKind::NulTerminatedString => Value::String(lua.create_string(&bytes[..size - 1])?),
+            FieldKind::Signed | FieldKind::Unsigned | FieldKind::Float => {
+                Value::Number(field.read_number(bytes))
+            }
         });
     }
     values.push_back(Value::Number((data.len() - rest.len() + 1) as f64));

@@ -35,52 +35,68 @@ pub struct ClockBounds {
 
 /// How long a skewed clock must stay within the offset limit before it is trusted again. A clock that comes
 /// well within the limit is trusted immediately.
-const PROBATION: Duration = Duration::from_secs(10);
+const PROBATION_PERIOD: Duration = Duration::from_secs(10);
 
 /// An estimate of a peer's wall clock, derived from its last heartbeat.
 #[derive(Clone, Copy)]
-struct Estimate {
+struct PeerClockEstimate {
     /// The peer's wall clock minus this node's monotonic clock, in milliseconds.
-    ahead_ms: i64,
+    wall_minus_monotonic_ms: i64,
     /// The maximum error of the estimate in either direction, in milliseconds.
     error_ms: i64,
-    at: Duration,
+    measured_at: Duration,
 }
 
 /// The median of all nodes' clocks, relative to the local clock.
-struct Middle {
+struct MedianClock {
     /// How far the median is ahead of the local clock, in milliseconds.
     ahead_ms: i64,
     /// Whether a majority of the clocks is within the permitted offset of the median.
     has_majority: bool,
     /// The offset of the clock that differs most from the local clock, in milliseconds. Positive if that
     /// clock is ahead.
-    farthest_ms: i64,
+    largest_offset_ms: i64,
 }
 
 /// Compares the local wall clock with the peers' clocks, and decides whether it can be trusted.
-pub(super) struct ClockWatch {
+pub(super) struct ClockMonitor {
     bounds: ClockBounds,
-    age_max: Duration,
-    waits_until: Duration,
-    estimates: BTreeMap<ReplicaId, Estimate>,
-    /// The value of [`Now::wall_less_monotonic_ms`] at startup.
-    first_ms: i64,
+    estimate_age_max: Duration,
+    majority_wait_deadline: Duration,
+    estimates: BTreeMap<ReplicaId, PeerClockEstimate>,
+    /// The value of [`Now::wall_minus_monotonic_ms`] at startup.
+    startup_wall_offset_ms: i64,
     /// The correct value of wall clock minus monotonic clock according to the last majority, in milliseconds.
-    agreed_ms: Option<i64>,
+    agreed_wall_offset_ms: Option<i64>,
     /// When the local clock returned to within the offset limit, if it is still marked as skewed.
-    within_since: Option<Duration>,
+    probation_since: Option<Duration>,
     verdict: ClockVerdict,
 }
 
-impl ClockWatch {
+impl ClockMonitor {
     /// Creates a monitor that discards peer estimates older than `age_max`, and waits for a first majority
     /// until `waits_until`.
-    pub(super) fn new(bounds: ClockBounds, age_max: Duration, waits_until: Duration, now: Now) -> Self {
-        let (estimates, verdict) = (BTreeMap::new(), ClockVerdict::default());
-        let (first_ms, agreed_ms) = (now.wall_less_monotonic_ms(), None);
-        let within_since = None;
-        Self { bounds, age_max, waits_until, estimates, first_ms, agreed_ms, within_since, verdict }
+    pub(super) fn new(
+        bounds: ClockBounds,
+        estimate_age_max: Duration,
+        majority_wait_deadline: Duration,
+        now: Now,
+    ) -> Self {
+        let estimates = BTreeMap::new();
+        let verdict = ClockVerdict::default();
+        let startup_wall_offset_ms = now.wall_minus_monotonic_ms();
+        let agreed_wall_offset_ms = None;
+        let probation_since = None;
+        Self {
+            bounds,
+            estimate_age_max,
+            majority_wait_deadline,
+            estimates,
+            startup_wall_offset_ms,
+            agreed_wall_offset_ms,
+            probation_since,
+            verdict,
+        }
     }
 
     /// Returns the verdict of the last evaluation.
@@ -89,108 +105,128 @@ impl ClockWatch {
     }
 
     /// Updates the estimate of a peer's clock from the wall-clock time in its heartbeat.
-    pub(super) fn heard(&mut self, peer: ReplicaId, wall_ms: u64, round_trip: Duration, now: Now) {
-        let half = round_trip / 2;
-        let sent = Now { monotonic: now.monotonic.saturating_sub(half), wall_ms };
-        let error_ms = i64::try_from(half.as_millis()).unwrap_or(i64::MAX);
-        let estimate = Estimate { ahead_ms: sent.wall_less_monotonic_ms(), error_ms, at: now.monotonic };
+    pub(super) fn record_peer_clock(
+        &mut self,
+        peer: ReplicaId,
+        wall_ms: u64,
+        round_trip: Duration,
+        now: Now,
+    ) {
+        let one_way_delay = round_trip / 2;
+        let sent = Now { monotonic: now.monotonic.saturating_sub(one_way_delay), wall_ms };
+        let error_ms = i64::try_from(one_way_delay.as_millis()).unwrap_or(i64::MAX);
+        let estimate = PeerClockEstimate {
+            wall_minus_monotonic_ms: sent.wall_minus_monotonic_ms(),
+            error_ms,
+            measured_at: now.monotonic,
+        };
         self.estimates.insert(peer, estimate);
     }
 
     /// Discards the clock estimates of all nodes for which `is_peer` returns `false`.
-    pub(super) fn retain(&mut self, is_peer: impl Fn(ReplicaId) -> bool) {
+    pub(super) fn retain_peers(&mut self, is_peer: impl Fn(ReplicaId) -> bool) {
         self.estimates.retain(|peer, _| is_peer(*peer));
     }
 
     /// Evaluates the local clock, and returns the new verdict if it has changed. The only node of a cluster
     /// has no peers to compare with, so it discards any earlier agreement.
-    pub(super) fn judge(&mut self, now: Now, is_only_node: bool) -> Option<ClockVerdict> {
-        self.estimates.retain(|_, estimate| now.monotonic.saturating_sub(estimate.at) <= self.age_max);
-        let own_ms = now.wall_less_monotonic_ms();
-        let verdict = match self.middle(own_ms) {
+    pub(super) fn evaluate(&mut self, now: Now, is_only_node: bool) -> Option<ClockVerdict> {
+        self.estimates.retain(|_, estimate| {
+            now.monotonic.saturating_sub(estimate.measured_at) <= self.estimate_age_max
+        });
+        let local_offset_ms = now.wall_minus_monotonic_ms();
+        let verdict = match self.median_clock(local_offset_ms) {
             None if is_only_node => {
-                self.agreed_ms = None;
+                self.agreed_wall_offset_ms = None;
                 ClockVerdict { state: ClockState::Alone, ..ClockVerdict::default() }
             }
-            None => self.remembered(None, now),
-            Some(Middle { has_majority: false, farthest_ms, .. }) => self.remembered(Some(farthest_ms), now),
-            Some(Middle { ahead_ms, .. }) => {
-                self.agreed_ms = Some(own_ms.saturating_add(ahead_ms));
-                let is_off = self.is_off(ahead_ms, now);
+            None => self.verdict_without_majority(None, now),
+            Some(MedianClock { has_majority: false, largest_offset_ms, .. }) => {
+                self.verdict_without_majority(Some(largest_offset_ms), now)
+            }
+            Some(MedianClock { ahead_ms, .. }) => {
+                self.agreed_wall_offset_ms = Some(local_offset_ms.saturating_add(ahead_ms));
+                let is_off = self.exceeds_offset_limit(ahead_ms, now);
                 let state = if is_off { ClockState::Off } else { ClockState::Agreed };
-                ClockVerdict { state, offset_ms: -ahead_ms, expected_ms: self.agreed_ms }
+                ClockVerdict { state, offset_ms: -ahead_ms, expected_ms: self.agreed_wall_offset_ms }
             }
         };
         let is_on_probation =
             verdict.state == ClockState::Off && verdict.offset_ms.unsigned_abs() <= self.bounds.offset_max_ms;
-        self.within_since = self.within_since.or(Some(now.monotonic)).filter(|_| is_on_probation);
+        self.probation_since = self.probation_since.or(Some(now.monotonic)).filter(|_| is_on_probation);
         (std::mem::replace(&mut self.verdict, verdict) != verdict).then_some(verdict)
     }
 
     /// Returns the median of all clocks, or `None` if there are no peer estimates. For an even number of
     /// clocks, picks whichever of the middle two is closer to the local clock.
-    fn middle(&self, own_ms: i64) -> Option<Middle> {
+    fn median_clock(&self, local_offset_ms: i64) -> Option<MedianClock> {
         if self.estimates.is_empty() {
             return None;
         }
-        let ahead = self.estimates.values().map(|estimate| estimate.ahead_of(own_ms));
+        let ahead = self.estimates.values().map(|estimate| estimate.certain_offset_ms(local_offset_ms));
         // The offsets are relative to the local clock, which therefore takes part as 0.
-        let mut all: Vec<i64> = ahead.chain([0]).collect();
-        all.sort_unstable();
-        let (low, high) = (*all.get((all.len() - 1) / 2)?, *all.get(all.len() / 2)?);
+        let mut offsets: Vec<i64> = ahead.chain([0]).collect();
+        offsets.sort_unstable();
+        let low = *offsets.get((offsets.len() - 1) / 2)?;
+        let high = *offsets.get(offsets.len() / 2)?;
         let ahead_ms = if low.unsigned_abs() <= high.unsigned_abs() { low } else { high };
         let agrees = |clock_ms: &&i64| clock_ms.abs_diff(ahead_ms) <= self.bounds.offset_max_ms;
-        let has_majority = all.iter().filter(agrees).count() * 2 > all.len();
-        let farthest_ms = *all.iter().max_by_key(|clock_ms| clock_ms.unsigned_abs())?;
-        Some(Middle { ahead_ms, has_majority, farthest_ms })
+        let has_majority = offsets.iter().filter(agrees).count() * 2 > offsets.len();
+        let largest_offset_ms = *offsets.iter().max_by_key(|clock_ms| clock_ms.unsigned_abs())?;
+        Some(MedianClock { ahead_ms, has_majority, largest_offset_ms })
     }
 
     /// Evaluates the local clock against the last agreed time, or the startup time, because there is no
     /// majority now. `disputed_ms` is the offset of the peer clock that differs most, if any peer has
     /// reported its clock.
-    fn remembered(&self, disputed_ms: Option<i64>, now: Now) -> ClockVerdict {
-        let expected_ms = self.agreed_ms.unwrap_or(self.first_ms);
-        let since_ms = now.wall_less_monotonic_ms().saturating_sub(expected_ms);
-        let is_off = self.is_off(since_ms, now);
-        let (state, offset_ms) = match (self.agreed_ms, disputed_ms) {
-            (Some(_), _) if is_off => (ClockState::Off, since_ms),
-            (None, _) if is_off || now.monotonic < self.waits_until || self.went_back(now.wall_ms) => {
-                (ClockState::Waiting, since_ms)
+    fn verdict_without_majority(&self, disputed_ms: Option<i64>, now: Now) -> ClockVerdict {
+        let expected_ms = self.agreed_wall_offset_ms.unwrap_or(self.startup_wall_offset_ms);
+        let drift_ms = now.wall_minus_monotonic_ms().saturating_sub(expected_ms);
+        let is_off = self.exceeds_offset_limit(drift_ms, now);
+        let (state, offset_ms) = match (self.agreed_wall_offset_ms, disputed_ms) {
+            (Some(_), _) if is_off => (ClockState::Off, drift_ms),
+            (None, _)
+                if is_off
+                    || now.monotonic < self.majority_wait_deadline
+                    || self.is_behind_disk(now.wall_ms) =>
+            {
+                (ClockState::Waiting, drift_ms)
             }
             (_, Some(disputed_ms)) => (ClockState::Disputed, disputed_ms.saturating_neg()),
-            (Some(_), None) => (ClockState::Agreed, since_ms),
-            (None, None) => (ClockState::Unheard, since_ms),
+            (Some(_), None) => (ClockState::Agreed, drift_ms),
+            (None, None) => (ClockState::Unheard, drift_ms),
         };
         ClockVerdict { state, offset_ms, expected_ms: Some(expected_ms) }
     }
 
     /// Returns whether `wall_ms` is behind the latest time recorded on disk by more than the permitted
     /// offset.
-    fn went_back(&self, wall_ms: u64) -> bool {
+    fn is_behind_disk(&self, wall_ms: u64) -> bool {
         wall_ms.saturating_add(self.bounds.offset_max_ms) < self.bounds.wall_ms_min
     }
 
     /// Returns the offset limit that currently applies, in milliseconds. To prevent flapping, a skewed clock
     /// has a 25% tighter limit until its probation period is over.
-    fn limit_ms(&self, now: Duration) -> u64 {
-        let is_proven = self.within_since.is_some_and(|since| now.saturating_sub(since) >= PROBATION);
+    fn effective_offset_max_ms(&self, now: Duration) -> u64 {
+        let has_passed_probation =
+            self.probation_since.is_some_and(|since| now.saturating_sub(since) >= PROBATION_PERIOD);
         let offset_max_ms = self.bounds.offset_max_ms;
         match self.verdict.state {
-            ClockState::Off if !is_proven => offset_max_ms - offset_max_ms / 4,
+            ClockState::Off if !has_passed_probation => offset_max_ms - offset_max_ms / 4,
             _ => offset_max_ms,
         }
     }
 
-    fn is_off(&self, offset_ms: i64, now: Now) -> bool {
-        offset_ms.unsigned_abs() > self.limit_ms(now.monotonic)
+    fn exceeds_offset_limit(&self, offset_ms: i64, now: Now) -> bool {
+        offset_ms.unsigned_abs() > self.effective_offset_max_ms(now.monotonic)
     }
 }
 
-impl Estimate {
+impl PeerClockEstimate {
     /// Returns how far the peer's clock is ahead of the local one after subtracting the measurement error, in
     /// milliseconds. Negative if it is behind, and 0 if the clocks may be equal.
-    fn ahead_of(&self, own_ms: i64) -> i64 {
-        let ahead_ms = self.ahead_ms.saturating_sub(own_ms);
+    fn certain_offset_ms(&self, local_offset_ms: i64) -> i64 {
+        let ahead_ms = self.wall_minus_monotonic_ms.saturating_sub(local_offset_ms);
         let certain_ms = ahead_ms.saturating_abs().saturating_sub(self.error_ms).max(0);
         certain_ms * ahead_ms.signum()
     }

@@ -14,135 +14,150 @@ use std::time::Duration;
 use sojourn_model::session::{Partition, ReplicaId};
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::{Context, Core, Hashes, Held, Message};
+use super::{Core, EventContext, GossipHashes, LocalState, Message};
 
 /// The digest of each partition's records.
 pub(crate) type PartitionDigests = BTreeMap<Partition, u128>;
 
 /// How long a digest mismatch must last before it is repaired, in multiples of `gossip_stall_ms`. Until then,
 /// in-flight entries may still resolve it.
-const STALLS_MIN: u32 = 5;
+const REPAIR_DELAY_STALL_INTERVALS: u32 = 5;
 
 /// How many consecutive comparisons must find a mismatch before it is repaired.
-const SEEN_MIN: u32 = 3;
+const MISMATCH_OBSERVATIONS_MIN: u32 = 3;
 
 /// The maximum number of times that the repair delay is doubled. With default settings, this caps the delay
 /// at 85 minutes.
-const DOUBLINGS_MAX: u32 = 10;
+const BACKOFF_DOUBLINGS_MAX: u32 = 10;
 
 /// A partition whose digest differs from a peer's although the version vectors are equal.
 #[derive(Clone, Copy)]
-pub(super) struct Difference {
-    since: Duration,
-    seen: u32,
+pub(super) struct DigestMismatch {
+    first_observed_at: Duration,
+    observation_count: u32,
 }
 
 /// The state of a partition's current repair, and the backoff from earlier repairs.
 #[derive(Clone, Copy, Default)]
-pub(super) struct Repair {
+pub(super) struct RepairState {
     /// The local digest at the time a repair transfer was requested. `None` if no repair is pending.
-    before: Option<u128>,
+    digest_before_transfer: Option<u128>,
     /// The number of consecutive repair transfers that changed nothing.
-    in_vain: u32,
+    ineffective_transfers: u32,
 }
 
 impl Core {
     /// Returns one hash of the digests of all partitions that are shared with `peer`.
-    pub(super) fn digests_hash(&self, peer: ReplicaId, held: &dyn Held) -> u128 {
-        hash(&self.shared_digests(peer, held))
+    pub(super) fn digests_hash(&self, peer: ReplicaId, local_state: &dyn LocalState) -> u128 {
+        hash_digests(&self.shared_digests(peer, local_state))
     }
 
-    fn shared_digests(&self, peer: ReplicaId, held: &dyn Held) -> PartitionDigests {
-        let shared = self.peers.get(&peer).map_or(&[][..], |peer| &peer.shared);
-        shared.iter().map(|partition| (*partition, held.digest(*partition))).collect()
+    fn shared_digests(&self, peer: ReplicaId, local_state: &dyn LocalState) -> PartitionDigests {
+        let shared = self.peers.get(&peer).map_or(&[][..], |peer| &peer.shared_partitions);
+        shared.iter().map(|partition| (*partition, local_state.digest(*partition))).collect()
     }
 
     /// Compares digest hashes with a peer whose version vectors equal this node's. If the hashes differ,
     /// replies with the digest of each partition.
-    pub(super) fn compare_digests(&mut self, from: ReplicaId, theirs: Hashes, context: &mut Context<'_>) {
-        let mine = self.shared_digests(from, context.held);
-        if hash(&mine) == theirs.digests {
-            self.differences.retain(|(peer, _), _| *peer != from);
+    pub(super) fn compare_digests(
+        &mut self,
+        from: ReplicaId,
+        peer_hashes: GossipHashes,
+        context: &mut EventContext<'_>,
+    ) {
+        let local_digests = self.shared_digests(from, context.local_state);
+        if hash_digests(&local_digests) == peer_hashes.digests {
+            self.digest_mismatches.retain(|(peer, _), _| *peer != from);
             // An empty reply lets the peer clear the mismatches that it has recorded.
-            if theirs.differed {
+            if peer_hashes.differed {
                 context.send(from, Message::Digests(PartitionDigests::new()));
             }
         } else if !sojourn_model::injected_bug!(DigestsAreNotTold) {
-            context.send(from, Message::Digests(mine));
+            context.send(from, Message::Digests(local_digests));
         }
     }
 
     /// Returns the number of partitions whose digests persistently differ from a peer's, including those
     /// being repaired.
     pub(crate) fn differing_partitions(&self) -> usize {
-        let lasting = self.differences.iter().filter(|(_, difference)| difference.seen >= SEEN_MIN);
-        let repairs = self.repairs.iter().filter(|(_, repair)| repair.before.is_some());
+        let lasting = self
+            .digest_mismatches
+            .iter()
+            .filter(|(_, difference)| difference.observation_count >= MISMATCH_OBSERVATIONS_MIN);
+        let repairs = self.repairs.iter().filter(|(_, repair)| repair.digest_before_transfer.is_some());
         let differing =
             lasting.map(|((_, partition), _)| *partition).chain(repairs.map(|(partition, _)| *partition));
         differing.collect::<BTreeSet<_>>().len()
     }
 
     /// Returns whether any digest differed from the peer's at the last comparison.
-    pub(super) fn differs_from(&self, peer: ReplicaId) -> bool {
-        self.differences.keys().any(|(of, _)| *of == peer)
+    pub(super) fn has_digest_mismatch(&self, peer: ReplicaId) -> bool {
+        self.digest_mismatches.keys().any(|(other, _)| *other == peer)
     }
 
     /// Handles a peer's digests: records or clears mismatches, and starts repairs for those that persist.
-    pub(super) fn digests(&mut self, from: ReplicaId, theirs: &PartitionDigests, context: &mut Context<'_>) {
-        for (partition, mine) in self.shared_digests(from, context.held) {
-            let place = (from, partition);
-            if theirs.get(&partition).is_none_or(|theirs| *theirs == mine) {
-                self.differences.remove(&place);
+    pub(super) fn on_digests(
+        &mut self,
+        from: ReplicaId,
+        peer_digests: &PartitionDigests,
+        context: &mut EventContext<'_>,
+    ) {
+        for (partition, local_digest) in self.shared_digests(from, context.local_state) {
+            let mismatch_key = (from, partition);
+            if peer_digests.get(&partition).is_none_or(|peer_digests| *peer_digests == local_digest) {
+                self.digest_mismatches.remove(&mismatch_key);
                 continue;
             }
-            let begun = Difference { since: context.now, seen: 0 };
-            let difference = self.differences.entry(place).or_insert(begun);
-            difference.seen = difference.seen.saturating_add(1);
-            let difference = *difference;
-            if self.is_lasting(partition, difference, context.now) {
-                self.repair(partition, from, mine);
+            let new_mismatch = DigestMismatch { first_observed_at: context.now, observation_count: 0 };
+            let mismatch = self.digest_mismatches.entry(mismatch_key).or_insert(new_mismatch);
+            mismatch.observation_count = mismatch.observation_count.saturating_add(1);
+            let mismatch = *mismatch;
+            if self.is_repair_due(partition, mismatch, context.now) {
+                self.queue_repair(partition, from, local_digest);
             }
         }
-        self.start_transfers(context);
+        self.start_queued_transfers(context);
     }
 
-    fn is_lasting(&self, partition: Partition, difference: Difference, now: Duration) -> bool {
-        let in_vain = self.repairs.get(&partition).map_or(0, |repair| repair.in_vain);
-        let stalls = STALLS_MIN << in_vain.min(DOUBLINGS_MAX);
-        let patience = Duration::from_millis(self.config.gossip_stall_ms) * stalls;
-        difference.seen >= SEEN_MIN && now.saturating_sub(difference.since) >= patience
+    fn is_repair_due(&self, partition: Partition, mismatch: DigestMismatch, now: Duration) -> bool {
+        let ineffective_transfers =
+            self.repairs.get(&partition).map_or(0, |repair| repair.ineffective_transfers);
+        let stalls = REPAIR_DELAY_STALL_INTERVALS << ineffective_transfers.min(BACKOFF_DOUBLINGS_MAX);
+        let delay = Duration::from_millis(self.config.gossip_stall_ms) * stalls;
+        mismatch.observation_count >= MISMATCH_OBSERVATIONS_MIN
+            && now.saturating_sub(mismatch.first_observed_at) >= delay
     }
 
-    fn repair(&mut self, partition: Partition, from: ReplicaId, digest: u128) {
-        if self.transfers.contains_key(&partition) {
+    fn queue_repair(&mut self, partition: Partition, from: ReplicaId, digest: u128) {
+        if self.active_transfers.contains_key(&partition) {
             return;
         }
-        self.differences.retain(|(_, of), _| *of != partition);
-        self.repairs.entry(partition).or_default().before = Some(digest);
-        self.transfers_waiting.entry(partition).or_insert(from);
+        self.digest_mismatches.retain(|(_, other), _| *other != partition);
+        self.repairs.entry(partition).or_default().digest_before_transfer = Some(digest);
+        self.queued_transfers.entry(partition).or_insert(from);
     }
 
     /// Cancels a queued repair because its source peer has disconnected. The digests are compared again when
     /// the peer reconnects.
-    pub(super) fn repair_given_up(&mut self, partition: Partition) {
+    pub(super) fn cancel_repair(&mut self, partition: Partition) {
         if let Some(repair) = self.repairs.get_mut(&partition) {
-            repair.before = None;
+            repair.digest_before_transfer = None;
         }
     }
 
     /// Updates a partition's repair backoff after a transfer has ended. Does nothing if no repair was
     /// pending.
-    pub(super) fn repaired(&mut self, partition: Partition, held: &dyn Held) {
+    pub(super) fn record_repair_result(&mut self, partition: Partition, local_state: &dyn LocalState) {
         let Some(repair) = self.repairs.get_mut(&partition) else { return };
-        match repair.before.take() {
-            Some(before) if held.digest(partition) == before => repair.in_vain += 1,
+        match repair.digest_before_transfer.take() {
+            Some(before) if local_state.digest(partition) == before => repair.ineffective_transfers += 1,
             Some(_) => drop(self.repairs.remove(&partition)),
             None => {}
         }
     }
 }
 
-fn hash(digests: &PartitionDigests) -> u128 {
+fn hash_digests(digests: &PartitionDigests) -> u128 {
     let bytes: Vec<u8> = digests.values().flat_map(|digest| digest.to_be_bytes()).collect();
     xxh3_128(&bytes)
 }

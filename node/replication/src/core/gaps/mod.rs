@@ -15,74 +15,78 @@ use std::time::Duration;
 use sojourn_model::session::ReplicaId;
 use sojourn_storage::engine::Gap;
 
-use super::{Context, Core, Effect, Message};
+use super::{Core, Effect, EventContext, Message};
 
 /// How long a gap must stay open before peers are queried about it, in multiples of `gossip_stall_ms`. Until
 /// then, push, gossip or catch-up may still fill it.
-const STALLS_MIN: u32 = 5;
+const QUERY_DELAY_STALL_INTERVALS: u32 = 5;
 
 /// The maximum number of gaps in one query message.
-const ASKED_MAX: usize = 256;
+const GAPS_PER_QUERY_MAX: usize = 256;
 
 /// The tracking state of one unfilled gap in this node's log.
-pub(super) struct GapWatch {
-    since: Duration,
+pub(super) struct OpenGap {
+    first_observed_at: Duration,
     /// The peers that have reported having none of the gap's entries.
-    shared_by: BTreeSet<ReplicaId>,
+    peers_without_entries: BTreeSet<ReplicaId>,
 }
 
 impl Core {
     /// Queries peers about gaps that have stayed open, and skips the gaps that no peer can fill.
-    pub(super) fn watch_gaps(&mut self, context: &mut Context<'_>) {
-        let open: BTreeSet<Gap> = context.held.gaps().into_iter().collect();
-        self.gaps.retain(|gap, _| open.contains(gap));
+    pub(super) fn check_gaps(&mut self, context: &mut EventContext<'_>) {
+        let open: BTreeSet<Gap> = context.local_state.gaps().into_iter().collect();
+        self.open_gaps.retain(|gap, _| open.contains(gap));
         for gap in open {
-            let watch = GapWatch { since: context.now, shared_by: BTreeSet::new() };
-            self.gaps.entry(gap).or_insert(watch);
+            let open_gap = OpenGap { first_observed_at: context.now, peers_without_entries: BTreeSet::new() };
+            self.open_gaps.entry(gap).or_insert(open_gap);
         }
-        let is_old = self.is_old(context.now);
+        let is_overdue = self.overdue_gap_predicate(context.now);
         for (peer, _) in self.peers.iter().filter(|(_, peer)| peer.link.is_some()) {
-            let unknown =
-                self.gaps.iter().filter(|(_, watch)| is_old(watch) && !watch.shared_by.contains(peer));
-            let asked: Vec<Gap> = unknown.map(|(gap, _)| *gap).take(ASKED_MAX).collect();
-            if !asked.is_empty() {
-                context.send(*peer, Message::GapsAsked(asked));
+            let unknown = self.open_gaps.iter().filter(|(_, open_gap)| {
+                is_overdue(open_gap) && !open_gap.peers_without_entries.contains(peer)
+            });
+            let queried: Vec<Gap> = unknown.map(|(gap, _)| *gap).take(GAPS_PER_QUERY_MAX).collect();
+            if !queried.is_empty() {
+                context.send(*peer, Message::GapsAsked(queried));
             }
         }
-        self.pass_over_lost(context);
+        self.skip_lost_gaps(context);
     }
 
-    fn is_old(&self, now: Duration) -> impl Fn(&GapWatch) -> bool + use<> {
-        let patience = Duration::from_millis(self.config.gossip_stall_ms) * STALLS_MIN;
-        move |watch| now.saturating_sub(watch.since) >= patience
+    fn overdue_gap_predicate(&self, now: Duration) -> impl Fn(&OpenGap) -> bool + use<> {
+        let delay = Duration::from_millis(self.config.gossip_stall_ms) * QUERY_DELAY_STALL_INTERVALS;
+        move |open_gap| now.saturating_sub(open_gap.first_observed_at) >= delay
     }
 
-    pub(super) fn gaps_asked(from: ReplicaId, gaps: Vec<Gap>, context: &mut Context<'_>) {
-        let shared: Vec<Gap> = gaps.into_iter().filter(|gap| !context.held.holds_any(*gap)).collect();
-        if !shared.is_empty() {
-            context.send(from, Message::GapsShared(shared));
+    pub(super) fn on_gap_query(from: ReplicaId, gaps: Vec<Gap>, context: &mut EventContext<'_>) {
+        let also_missing: Vec<Gap> =
+            gaps.into_iter().filter(|gap| !context.local_state.holds_any(*gap)).collect();
+        if !also_missing.is_empty() {
+            context.send(from, Message::GapsShared(also_missing));
         }
     }
 
-    pub(super) fn gaps_shared(&mut self, from: ReplicaId, gaps: &[Gap], context: &mut Context<'_>) {
+    pub(super) fn on_gap_response(&mut self, from: ReplicaId, gaps: &[Gap], context: &mut EventContext<'_>) {
         for gap in gaps {
-            if let Some(watch) = self.gaps.get_mut(gap) {
-                watch.shared_by.insert(from);
+            if let Some(open_gap) = self.open_gaps.get_mut(gap) {
+                open_gap.peers_without_entries.insert(from);
             }
         }
-        self.pass_over_lost(context);
+        self.skip_lost_gaps(context);
     }
 
-    fn pass_over_lost(&mut self, context: &mut Context<'_>) {
-        let is_old = self.is_old(context.now);
+    fn skip_lost_gaps(&mut self, context: &mut EventContext<'_>) {
+        let is_overdue = self.overdue_gap_predicate(context.now);
         // Every member must have responded, not only the connected ones: an unreachable member may have the
         // entries.
-        let is_lost =
-            |watch: &GapWatch| is_old(watch) && self.peers.keys().all(|peer| watch.shared_by.contains(peer));
+        let is_lost = |open_gap: &OpenGap| {
+            is_overdue(open_gap)
+                && self.peers.keys().all(|peer| open_gap.peers_without_entries.contains(peer))
+        };
         let lost: Vec<Gap> =
-            self.gaps.iter().filter(|(_, watch)| is_lost(watch)).map(|(gap, _)| *gap).collect();
+            self.open_gaps.iter().filter(|(_, open_gap)| is_lost(open_gap)).map(|(gap, _)| *gap).collect();
         for gap in lost {
-            self.gaps.remove(&gap);
+            self.open_gaps.remove(&gap);
             context.effects.push(Effect::PassOver(gap));
         }
     }

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use sojourn_model::session::{Partition, ReplicaId};
 
-use super::{Contained, Context, Core, Effect, Held, Message};
+use super::{Core, Effect, EventContext, LocalState, Message, RecordComparison};
 use crate::vectors::PartitionVectors;
 
 /// The progress of handing over the partitions that are no longer assigned to this node.
@@ -34,118 +34,134 @@ impl Core {
     /// Sends each connected replica the version vectors of unassigned partitions that it has not confirmed
     /// yet. Its reply determines which entries to send. Also starts the record comparison for completed
     /// handovers.
-    pub(super) fn hand_over(&mut self, context: &mut Context<'_>) {
-        let left = self.left(context.held);
+    pub(super) fn advance_handover(&mut self, context: &mut EventContext<'_>) {
+        let unassigned = self.unassigned_vectors(context.local_state);
         for (id, peer) in self.peers.iter().filter(|(_, peer)| peer.link.is_some()) {
-            let vectors = self.lacking(*id, peer, &left);
+            let vectors = self.unconfirmed_vectors(*id, peer, &unassigned);
             if !vectors.is_empty() {
                 context.send(*id, Message::Vectors { vectors, reply_wanted: true });
             }
         }
-        self.look_what_is_held_elsewhere(&left, context);
+        self.compare_records_when_due(&unassigned, context);
     }
 
     /// Returns the version vectors of the partitions that this node still stores but is no longer assigned.
-    fn left(&self, held: &dyn Held) -> PartitionVectors {
-        let kept = self.topology.not_held().filter(|partition| held.is_kept(*partition));
-        kept.map(|partition| (partition, held.vector(partition))).collect()
+    fn unassigned_vectors(&self, local_state: &dyn LocalState) -> PartitionVectors {
+        let stored =
+            self.topology.unassigned_partitions().filter(|partition| local_state.is_kept(*partition));
+        stored.map(|partition| (partition, local_state.vector(partition))).collect()
     }
 
-    fn lacking(&self, id: ReplicaId, peer: &super::Peer, left: &PartitionVectors) -> PartitionVectors {
-        let lacks = |(partition, vector): &(&_, &sojourn_model::session::VersionVector)| {
-            let said = |origin| peer.confirmed.get(*partition).map_or(0, |confirmed| confirmed.get(origin));
-            let covered = vector.dots.iter().all(|(origin, seq)| said(origin) >= *seq);
-            self.topology.holds(id, **partition) && !covered
+    fn unconfirmed_vectors(
+        &self,
+        id: ReplicaId,
+        peer: &super::Peer,
+        unassigned: &PartitionVectors,
+    ) -> PartitionVectors {
+        let is_unconfirmed = |(partition, vector): &(&_, &sojourn_model::session::VersionVector)| {
+            let confirmed_seq =
+                |origin| peer.confirmed_vectors.get(*partition).map_or(0, |confirmed| confirmed.get(origin));
+            let covered = vector.dots.iter().all(|(origin, seq)| confirmed_seq(origin) >= *seq);
+            self.topology.is_replica_of(id, **partition) && !covered
         };
-        left.iter().filter(lacks).map(|(partition, vector)| (*partition, vector.clone())).collect()
+        unassigned
+            .iter()
+            .filter(is_unconfirmed)
+            .map(|(partition, vector)| (*partition, vector.clone()))
+            .collect()
     }
 
     /// Returns this node's version vectors for the partitions in `peer_vectors`. This includes partitions
     /// that the peer is handing over, which the two nodes no longer share.
-    pub(super) fn handed_over(
+    pub(super) fn handover_reply_vectors(
         &self,
         from: ReplicaId,
-        theirs: &PartitionVectors,
-        held: &dyn Held,
+        peer_vectors: &PartitionVectors,
+        local_state: &dyn LocalState,
     ) -> PartitionVectors {
         let me = self.topology.me().replica;
-        let mine = theirs.iter().filter(|(partition, _)| self.topology.holds(me, **partition));
-        let vector = |(partition, theirs): (&Partition, &sojourn_model::session::VersionVector)| {
-            let mut vector = held.vector(*partition);
+        let assigned =
+            peer_vectors.iter().filter(|(partition, _)| self.topology.is_replica_of(me, **partition));
+        let vector = |(partition, peer_vectors): (&Partition, &sojourn_model::session::VersionVector)| {
+            let mut vector = local_state.vector(*partition);
             // A former replica is not notified of retirements. Echo its entries for the origins that are
             // retired here, so that it sees them as confirmed.
-            if !self.topology.holds(from, *partition) {
-                let retired = held.retired(*partition);
-                vector.dots.extend(theirs.dots.iter().filter(|(origin, _)| retired.contains(**origin)));
+            if !self.topology.is_replica_of(from, *partition) {
+                let retired = local_state.retired_origins(*partition);
+                vector.dots.extend(peer_vectors.dots.iter().filter(|(origin, _)| retired.contains(**origin)));
             }
             (*partition, vector)
         };
-        mine.map(vector).collect()
+        assigned.map(vector).collect()
     }
 
     /// Returns the progress of handing over the partitions that are no longer assigned to this node.
     #[must_use]
-    pub fn handover(&self, held: &dyn Held) -> Handover {
-        let left = self.left(held);
-        let unconfirmed = left.keys().filter(|partition| !self.is_held_elsewhere(**partition, held)).count();
-        Handover { partitions: left.len(), unconfirmed }
+    pub fn handover(&self, local_state: &dyn LocalState) -> Handover {
+        let unassigned = self.unassigned_vectors(local_state);
+        let unconfirmed = unassigned
+            .keys()
+            .filter(|partition| !self.is_handover_confirmed(**partition, local_state))
+            .count();
+        Handover { partitions: unassigned.len(), unconfirmed }
     }
 
     /// Returns whether every replica has confirmed, on a link that is still open, that it has all of this
     /// node's entries of the partition. Always `false` during a layout change.
-    fn is_held_elsewhere(&self, partition: Partition, held: &dyn Held) -> bool {
-        let wanted = held.seen(partition);
-        let mut replicas = self.topology.serving(partition).peekable();
+    fn is_handover_confirmed(&self, partition: Partition, local_state: &dyn LocalState) -> bool {
+        let wanted = local_state.seen(partition);
+        let mut replicas = self.topology.serving_replicas(partition).peekable();
         if sojourn_model::injected_bug!(HandoverIsAssumed) {
             return true;
         }
-        !self.topology.is_changing()
+        !self.topology.is_rebalancing()
             && replicas.peek().is_some()
             && replicas.all(|replica| self.is_known_to_hold(replica, partition, &wanted))
     }
 
-    fn look_what_is_held_elsewhere(&mut self, left: &PartitionVectors, context: &mut Context<'_>) {
-        let held_elsewhere: Vec<Partition> = left
+    fn compare_records_when_due(&mut self, unassigned: &PartitionVectors, context: &mut EventContext<'_>) {
+        let confirmed: Vec<Partition> = unassigned
             .keys()
             .copied()
-            .filter(|partition| self.is_held_elsewhere(*partition, context.held))
+            .filter(|partition| self.is_handover_confirmed(*partition, context.local_state))
             .collect();
         // A partition that is no longer confirmed, for example after a link has closed, starts its waiting
         // time again.
-        self.held_elsewhere.retain(|partition, _| held_elsewhere.contains(partition));
-        for partition in held_elsewhere {
-            self.held_elsewhere.entry(partition).or_insert(context.now);
+        self.handed_over_since.retain(|partition, _| confirmed.contains(partition));
+        for partition in confirmed {
+            self.handed_over_since.entry(partition).or_insert(context.now);
         }
-        let patience = Duration::from_millis(self.config.release_after_ms);
-        let is_due = |since: &Duration| context.now.saturating_sub(*since) >= patience;
-        let due = self.held_elsewhere.iter().filter(|(_, since)| is_due(since));
+        let release_delay = Duration::from_millis(self.config.release_after_ms);
+        let is_due = |since: &Duration| context.now.saturating_sub(*since) >= release_delay;
+        let due = self.handed_over_since.iter().filter(|(_, since)| is_due(since));
         let due: Vec<Partition> = due.map(|(partition, _)| *partition).collect();
-        if !due.is_empty() && !self.comparing {
-            self.comparing = true;
+        if !due.is_empty() && !self.is_comparing_records {
+            self.is_comparing_records = true;
             context.effects.push(Effect::CompareRecords(due));
         }
     }
 
     /// Releases the partitions whose records a replica fully has. Skips any partition that was reassigned or
     /// became unconfirmed during the comparison.
-    pub(super) fn records_compared(
+    pub(super) fn on_records_compared(
         &mut self,
-        compared: Vec<(Partition, Contained)>,
-        context: &mut Context<'_>,
+        compared: Vec<(Partition, RecordComparison)>,
+        context: &mut EventContext<'_>,
     ) {
-        self.comparing = false;
+        self.is_comparing_records = false;
         let mut released = Vec::new();
-        for (partition, contained) in compared {
-            if self.held_elsewhere.remove(&partition).is_none() || !self.topology.is_left(partition) {
+        for (partition, comparison) in compared {
+            if self.handed_over_since.remove(&partition).is_none() || !self.topology.is_unassigned(partition)
+            {
                 continue;
             }
-            match contained {
-                Contained::Whole => released.push(partition),
+            match comparison {
+                RecordComparison::Whole => released.push(partition),
                 // Report a truncated log, which makes the replica request a transfer of the records.
-                Contained::Not(replica) if self.is_connected(replica) => {
+                RecordComparison::Not(replica) if self.is_connected(replica) => {
                     context.send(replica, Message::LogTruncated(vec![partition]));
                 }
-                Contained::Not(_) | Contained::Unknown => {}
+                RecordComparison::Not(_) | RecordComparison::Unknown => {}
             }
         }
         if !released.is_empty() {

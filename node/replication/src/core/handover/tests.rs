@@ -6,84 +6,87 @@ use crate::core::harness::*;
 
 use super::*;
 
-const P: Partition = Partition(0);
-const KEPT: Duration = Duration::from_millis(10_000);
+const PARTITION: Partition = Partition(0);
+const RELEASE_DELAY: Duration = Duration::from_millis(10_000);
 
 /// Builds a cluster of four nodes, in which nodes 1, 2 and 3 are the replicas. The tests then replace node 3
 /// with node 4.
-fn net(seed: u64) -> Net {
+fn cluster_before_handover(seed: u64) -> TestCluster {
     let config = ReplicationConfig { release_after_ms: 10_000, ..ReplicationConfig::default() };
-    let mut net = Net::new(seed, &[4], &config);
-    learn(&mut net, &layout(1, &[&[1, 2, 3]]));
+    let mut net = TestCluster::new(seed, &[4], &config);
+    apply_layout_to_all(&mut net, &layout(1, &[&[1, 2, 3]]));
     net.connect_all();
     net.write(3, 0, 10);
     net.write(1, 0, 10);
-    net.settle();
+    net.deliver_all();
     net
 }
 
-fn learn(net: &mut Net, layout: &Layout) {
-    (1..=4).for_each(|node| net.learn(node, layout));
+fn apply_layout_to_all(net: &mut TestCluster, layout: &Layout) {
+    (1..=4).for_each(|node| net.apply_layout(node, layout));
 }
 
-fn after() -> Layout {
+fn layout_without_node_3() -> Layout {
     layout(2, &[&[1, 2, 4]])
 }
 
-fn kept(net: &Net, node: u16) -> Handover {
-    net.nodes[&node].core.handover(&net.nodes[&node].log)
+fn handover_progress(net: &TestCluster, node: u16) -> Handover {
+    net.nodes[&node].core.handover(&net.nodes[&node].engine)
 }
 
 #[test]
-fn what_was_handed_over_is_released_after_a_while() {
-    let mut net = net(1);
-    learn(&mut net, &layout(1, &[&[1, 2, 3]]).toward(after()));
-    net.run_for(KEPT * 3);
-    assert_eq!(net.nodes[&3].released, [], "it still serves");
-    learn(&mut net, &after());
-    assert_eq!(kept(&net, 3).partitions, 1);
-    net.run_for(KEPT / 2);
-    assert_eq!(kept(&net, 3), Handover { partitions: 1, unconfirmed: 0 });
-    assert_eq!(net.nodes[&3].released, []);
-    net.run_for(KEPT);
-    assert_eq!((kept(&net, 3), &*net.nodes[&3].released), (Handover::default(), &[P][..]));
-    assert!(net.have_all(&[1, 2, 4]));
+fn releases_handed_over_partition_after_delay() {
+    let mut net = cluster_before_handover(1);
+    apply_layout_to_all(&mut net, &layout(1, &[&[1, 2, 3]]).with_next_layout(layout_without_node_3()));
+    net.run_for(RELEASE_DELAY * 3);
+    assert_eq!(net.nodes[&3].released_partitions, [], "it still serves");
+    apply_layout_to_all(&mut net, &layout_without_node_3());
+    assert_eq!(handover_progress(&net, 3).partitions, 1);
+    net.run_for(RELEASE_DELAY / 2);
+    assert_eq!(handover_progress(&net, 3), Handover { partitions: 1, unconfirmed: 0 });
+    assert_eq!(net.nodes[&3].released_partitions, []);
+    net.run_for(RELEASE_DELAY);
+    assert_eq!(
+        (handover_progress(&net, 3), &*net.nodes[&3].released_partitions),
+        (Handover::default(), &[PARTITION][..])
+    );
+    assert!(net.have_all_writes(&[1, 2, 4]));
 }
 
 #[test]
-fn a_replica_that_lost_its_link_may_have_forgotten_and_is_waited_for() {
-    let mut net = net(2);
-    learn(&mut net, &after());
+fn replica_reconnect_restarts_release_delay() {
+    let mut net = cluster_before_handover(2);
+    apply_layout_to_all(&mut net, &layout_without_node_3());
     for _ in 0..6 {
-        net.run_for(KEPT / 2);
-        net.cut(2, 3);
-        assert_eq!(kept(&net, 3).unconfirmed, 1);
+        net.run_for(RELEASE_DELAY / 2);
+        net.disconnect(2, 3);
+        assert_eq!(handover_progress(&net, 3).unconfirmed, 1);
         net.connect(2, 3);
     }
-    assert_eq!(net.nodes[&3].released, []);
-    net.run_for(KEPT * 2);
-    assert_eq!(net.nodes[&3].released, [P]);
+    assert_eq!(net.nodes[&3].released_partitions, []);
+    net.run_for(RELEASE_DELAY * 2);
+    assert_eq!(net.nodes[&3].released_partitions, [PARTITION]);
 }
 
 #[test]
-fn a_partition_that_comes_back_is_not_released() {
-    let mut net = net(3);
-    learn(&mut net, &after());
-    net.run_for(KEPT / 2);
-    learn(&mut net, &after().toward(layout(3, &[&[1, 2, 3]])));
-    net.run_for(KEPT * 3);
-    assert_eq!(net.nodes[&3].released, []);
+fn reassigned_partition_is_not_released() {
+    let mut net = cluster_before_handover(3);
+    apply_layout_to_all(&mut net, &layout_without_node_3());
+    net.run_for(RELEASE_DELAY / 2);
+    apply_layout_to_all(&mut net, &layout_without_node_3().with_next_layout(layout(3, &[&[1, 2, 3]])));
+    net.run_for(RELEASE_DELAY * 3);
+    assert_eq!(net.nodes[&3].released_partitions, []);
 }
 
 #[test]
-fn what_no_vector_names_is_transferred_before_the_release() {
-    let mut net = net(4);
-    learn(&mut net, &after());
-    net.run_for(KEPT / 2);
-    net.nodes.get_mut(&3).unwrap().log.learn_without_entry(P, 1);
-    net.run_for(KEPT);
-    assert_eq!(net.nodes[&3].released, []);
-    assert_eq!(net.nodes[&1].transferred, [(3, P)]);
-    net.run_for(KEPT * 2);
-    assert_eq!(net.nodes[&3].released, [P]);
+fn transfers_unlogged_changes_before_release() {
+    let mut net = cluster_before_handover(4);
+    apply_layout_to_all(&mut net, &layout_without_node_3());
+    net.run_for(RELEASE_DELAY / 2);
+    net.nodes.get_mut(&3).unwrap().engine.add_unlogged_change(PARTITION, 1);
+    net.run_for(RELEASE_DELAY);
+    assert_eq!(net.nodes[&3].released_partitions, []);
+    assert_eq!(net.nodes[&1].received_transfers, [(3, PARTITION)]);
+    net.run_for(RELEASE_DELAY * 2);
+    assert_eq!(net.nodes[&3].released_partitions, [PARTITION]);
 }

@@ -6,42 +6,42 @@ use sojourn_model::session::epoch::covers;
 use super::*;
 use crate::ReplicationConfig;
 use crate::core::Event;
-use crate::core::harness::{Net, layout, origin};
+use crate::core::harness::{TestCluster, layout, origin};
 
 const NODES: [u16; 3] = [1, 2, 3];
 const PARTITION: Partition = Partition(0);
 
-fn region(seed: u64) -> Net {
-    cluster(seed, &[3])
+fn single_region_cluster(seed: u64) -> TestCluster {
+    cluster_with_leases(seed, &[3])
 }
 
-fn cluster(seed: u64, regions: &[u16]) -> Net {
-    let mut net = Net::new(seed, regions, &ReplicationConfig::default());
+fn cluster_with_leases(seed: u64, regions: &[u16]) -> TestCluster {
+    let mut net = TestCluster::new(seed, regions, &ReplicationConfig::default());
     net.connect_all();
     for node in NODES {
-        net.event(node, Event::Serving(true));
+        net.handle_event(node, Event::ServingChanged(true));
     }
-    use_for(&mut net, Duration::from_secs(1));
+    run_with_leases_for(&mut net, Duration::from_secs(1));
     net
 }
 
-fn want_leases(net: &mut Net) {
+fn signal_leases_needed(net: &mut TestCluster) {
     for node in NODES {
-        if !net.stuck.contains(&node) {
-            net.event(node, Event::LeasesWanted);
+        if !net.paused_nodes.contains(&node) {
+            net.handle_event(node, Event::LeasesNeeded);
         }
     }
 }
 
-fn use_for(net: &mut Net, time: Duration) {
-    want_leases(net);
+fn run_with_leases_for(net: &mut TestCluster, time: Duration) {
+    signal_leases_needed(net);
     net.run_for(time);
-    net.settle();
+    net.deliver_all();
 }
 
 /// Returns the nodes that may currently write to the partition, including paused nodes that could resume at
 /// any moment.
-fn writers(net: &Net) -> Vec<u16> {
+fn eligible_writers(net: &TestCluster) -> Vec<u16> {
     let may_write = |node: &u16| {
         let state = net.nodes[node].core.lease_state();
         net.now < state.write_until && state.claimants.first() == Some(&ReplicaId(*node))
@@ -49,91 +49,92 @@ fn writers(net: &Net) -> Vec<u16> {
     NODES.into_iter().filter(may_write).collect()
 }
 
-fn readers(net: &Net) -> Vec<u16> {
+fn eligible_readers(net: &TestCluster) -> Vec<u16> {
     NODES.into_iter().filter(|node| net.now < net.nodes[node].core.lease_state().read_until).collect()
 }
 
 #[test]
-fn the_next_replica_takes_over_from_a_paused_owner_and_hands_back() {
-    let mut net = region(1);
-    assert_eq!((writers(&net), readers(&net)), (vec![1], vec![1, 2, 3]));
-    net.stuck = vec![1];
-    use_for(&mut net, Duration::from_secs(1));
-    assert_eq!((writers(&net), readers(&net)), (vec![2], vec![2, 3]));
-    net.stuck.clear();
-    use_for(&mut net, Duration::from_secs(1));
-    assert_eq!((writers(&net), readers(&net)), (vec![1], vec![1, 2, 3]));
+fn ownership_fails_over_from_paused_owner_and_returns() {
+    let mut net = single_region_cluster(1);
+    assert_eq!((eligible_writers(&net), eligible_readers(&net)), (vec![1], vec![1, 2, 3]));
+    net.paused_nodes = vec![1];
+    run_with_leases_for(&mut net, Duration::from_secs(1));
+    assert_eq!((eligible_writers(&net), eligible_readers(&net)), (vec![2], vec![2, 3]));
+    net.paused_nodes.clear();
+    run_with_leases_for(&mut net, Duration::from_secs(1));
+    assert_eq!((eligible_writers(&net), eligible_readers(&net)), (vec![1], vec![1, 2, 3]));
 }
 
 #[test]
-fn a_layout_that_changes_only_another_region_keeps_the_leases() {
-    let mut net = cluster(1, &[3, 2]);
-    net.learn(1, &layout(9, &[&[1, 2, 3], &[5]]));
-    assert_eq!((writers(&net), readers(&net)), (vec![1], vec![1, 2, 3]));
+fn layout_change_in_other_region_keeps_leases() {
+    let mut net = cluster_with_leases(1, &[3, 2]);
+    net.apply_layout(1, &layout(9, &[&[1, 2, 3], &[5]]));
+    assert_eq!((eligible_writers(&net), eligible_readers(&net)), (vec![1], vec![1, 2, 3]));
     // The other two nodes still have the old layout.
-    use_for(&mut net, Duration::from_secs(1));
-    assert_eq!((writers(&net), readers(&net)), (vec![1], vec![1, 2, 3]));
+    run_with_leases_for(&mut net, Duration::from_secs(1));
+    assert_eq!((eligible_writers(&net), eligible_readers(&net)), (vec![1], vec![1, 2, 3]));
 }
 
 #[test]
-fn a_new_order_of_replicas_voids_the_leases() {
-    let mut net = region(1);
-    net.learn(2, &layout(9, &[&[2, 1, 3]]));
-    assert_eq!(readers(&net), [1, 3]);
+fn reordering_replicas_invalidates_leases() {
+    let mut net = single_region_cluster(1);
+    net.apply_layout(2, &layout(9, &[&[2, 1, 3]]));
+    assert_eq!(eligible_readers(&net), [1, 3]);
     for _ in 0..100 {
-        use_for(&mut net, Duration::from_millis(10));
+        run_with_leases_for(&mut net, Duration::from_millis(10));
         let may_write = |node: u16| net.now < net.nodes[&node].core.lease_state().write_until;
         assert!(!(may_write(1) && may_write(2)), "each node is the owner in its own layout");
     }
 }
 
 #[test]
-fn leases_lapse_without_redis_clients() {
-    let mut net = region(1);
-    net.run_for(WANTED_FOR + LEASE);
-    assert_eq!(readers(&net), [0; 0]);
-    use_for(&mut net, Duration::ZERO);
-    assert_eq!(readers(&net), NODES);
+fn leases_expire_without_redis_clients() {
+    let mut net = single_region_cluster(1);
+    net.run_for(RENEWAL_IDLE_TIMEOUT + LEASE_DURATION);
+    assert_eq!(eligible_readers(&net), [0; 0]);
+    run_with_leases_for(&mut net, Duration::ZERO);
+    assert_eq!(eligible_readers(&net), NODES);
 }
 
 #[test]
-fn there_is_one_writer_and_every_reader_holds_the_acknowledged_writes() {
+fn at_most_one_writer_and_readers_have_all_acknowledged_writes() {
     let mut takeovers = 0;
     for seed in 0..40 {
-        let mut net = region(seed);
+        let mut net = single_region_cluster(seed);
         let mut unacknowledged = Vec::new();
         let mut acknowledged = VersionVector::new();
         for step in 0..600 {
             if step % 150 == 0 {
-                net.stuck = vec![net.rng.random_range(1..=3)];
+                net.paused_nodes = vec![net.rng.random_range(1..=3)];
             } else if step % 150 > 20 && net.rng.random_ratio(1, 50) || step % 150 == 90 {
-                net.stuck.clear();
+                net.paused_nodes.clear();
             }
-            net.advance(Duration::from_millis(10));
+            net.advance_clock(Duration::from_millis(10));
             net.connect_all();
-            want_leases(&mut net);
+            signal_leases_needed(&mut net);
             for _ in 0..net.rng.random_range(0..12) {
                 net.deliver_one();
-                let writers = writers(&net);
+                let writers = eligible_writers(&net);
                 assert!(writers.len() <= 1, "seed {seed}, step {step}: {writers:?}");
-                let writer = writers.into_iter().find(|node| !net.stuck.contains(node));
+                let writer = writers.into_iter().find(|node| !net.paused_nodes.contains(node));
                 if let Some(writer) = writer.filter(|_| net.rng.random_ratio(1, 16)) {
                     net.write(writer, PARTITION.0, 10);
-                    unacknowledged.push((writer, net.nodes[&writer].written[&PARTITION], net.now));
+                    unacknowledged.push((writer, net.nodes[&writer].write_counts[&PARTITION], net.now));
                     takeovers += usize::from(writer != 1);
                 }
                 unacknowledged.retain(|(writer, seq, written_at)| {
-                    let awaiting = net.nodes[writer].core.awaiting(PARTITION, *seq, *written_at, net.now);
+                    let awaiting =
+                        net.nodes[writer].core.write_ack_status(PARTITION, *seq, *written_at, net.now);
                     // Treat a write that no other replica has as unacknowledged: it is unreachable while its
                     // writer is paused.
-                    let is_waiting = net.now < awaiting.until || !awaiting.is_replicated;
+                    let is_waiting = net.now < awaiting.wait_until || !awaiting.is_replicated;
                     if !is_waiting {
                         let seq = acknowledged.get(&origin(*writer)).max(*seq);
                         acknowledged.dots.insert(origin(*writer), seq);
                     }
                     is_waiting
                 });
-                for reader in readers(&net) {
+                for reader in eligible_readers(&net) {
                     let held = &net.vectors(reader)[&PARTITION];
                     assert!(covers(held, &acknowledged), "seed {seed}, step {step}: node {reader} is stale");
                 }

@@ -18,186 +18,195 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use sojourn_model::session::{Origin, Partition, ReplicaId, Retired};
+use sojourn_model::session::{Origin, Partition, ReplicaId, RetiredOrigins};
 
-use super::{Context, Core, Effect, Held, Message};
+use super::{Core, Effect, EventContext, LocalState, Message};
 use crate::vectors::PartitionVectors;
 
 /// The time between voting rounds, in multiples of `gossip_stall_ms`.
-const ROUND_STALLS: u32 = 5;
+const ROUND_PERIOD_STALL_INTERVALS: u32 = 5;
 
 /// The retired origins of each partition.
-pub type PartitionFloors = BTreeMap<Partition, Retired>;
+pub type PartitionFloors = BTreeMap<Partition, RetiredOrigins>;
 
 #[derive(Default)]
-pub(super) struct Retirement {
+pub(super) struct RetirementRound {
     round: u64,
-    began_at: Duration,
+    started_at: Duration,
     /// The proposed floors that no member has rejected in this round.
-    proposed: PartitionFloors,
-    awaited: BTreeSet<ReplicaId>,
+    proposed_floors: PartitionFloors,
+    pending_voters: BTreeSet<ReplicaId>,
 }
 
-impl Retirement {
+impl RetirementRound {
     pub(super) fn new(now: Duration) -> Self {
-        Self { began_at: now, ..Self::default() }
+        Self { started_at: now, ..Self::default() }
     }
 
     /// Cancels the current round, because its votes apply to an outdated membership or layout.
     pub(super) fn cancel(&mut self) {
-        self.proposed.clear();
+        self.proposed_floors.clear();
     }
 }
 
 impl Core {
     /// Starts a voting round if one is due, and proposes the origins that can be retired.
-    pub(super) fn propose_retirement(&mut self, context: &mut Context<'_>) {
-        let interval = Duration::from_millis(self.config.gossip_stall_ms) * ROUND_STALLS;
+    pub(super) fn propose_retirement(&mut self, context: &mut EventContext<'_>) {
+        let interval = Duration::from_millis(self.config.gossip_stall_ms) * ROUND_PERIOD_STALL_INTERVALS;
         let can_vote = |peer: &super::Peer| peer.link.is_some() && peer.supports_recovery;
-        if context.now < self.retirement.began_at + interval
-            || self.topology.is_changing()
+        if context.now < self.retirement.started_at + interval
+            || self.topology.is_rebalancing()
             || !self.peers.values().all(can_vote)
         {
             return;
         }
         let me = self.topology.me();
         // An origin can write no more once its node runs a later incarnation or has been removed.
-        let is_over = |origin: Origin| match self.peers.get(&origin.replica) {
+        let has_ended = |origin: Origin| match self.peers.get(&origin.replica) {
             Some(peer) => peer.origin.is_some_and(|running| origin.incarnation < running.incarnation),
             None if origin.replica == me.replica => origin.incarnation < me.incarnation,
             None => self.topology.is_removed(origin.replica),
         };
-        let deferred = context.held.deferred_origins();
-        let led =
-            self.topology.partitions().filter(|it| self.topology.serving(*it).min() == Some(me.replica));
+        let deferred = context.local_state.deferred_origins();
+        let led_partitions = self
+            .topology
+            .partitions()
+            .filter(|it| self.topology.serving_replicas(*it).min() == Some(me.replica));
         let propose = |partition| {
-            let retired = context.held.retired(partition);
-            let floors = retired.extended(&context.held.vector(partition), is_over);
-            (floors != retired && self.accepts(partition, &floors, &deferred, context.held))
+            let retired = context.local_state.retired_origins(partition);
+            let floors = retired.with_retired(&context.local_state.vector(partition), has_ended);
+            (floors != retired && self.can_accept_floors(partition, &floors, &deferred, context.local_state))
                 .then_some((partition, floors))
         };
         let round = self.retirement.round + 1;
-        let proposed: PartitionFloors = led.filter_map(propose).collect();
-        let awaited: BTreeSet<ReplicaId> = self.peers.keys().copied().collect();
-        for peer in awaited.iter().filter(|_| !proposed.is_empty()) {
-            context.send(*peer, Message::RetireProposal { round, floors: proposed.clone() });
+        let proposed_floors: PartitionFloors = led_partitions.filter_map(propose).collect();
+        let voters: BTreeSet<ReplicaId> = self.peers.keys().copied().collect();
+        for peer in voters.iter().filter(|_| !proposed_floors.is_empty()) {
+            context.send(*peer, Message::RetireProposal { round, floors: proposed_floors.clone() });
         }
-        self.retirement = Retirement { round, began_at: context.now, proposed, awaited };
+        self.retirement =
+            RetirementRound { round, started_at: context.now, proposed_floors, pending_voters: voters };
         // Without peers there are no votes to wait for, so the round completes immediately.
         self.conclude_retirement(context);
     }
 
     /// Returns whether this node has exactly the entries that `floors` would retire, with none beyond a gap
     /// or deferred.
-    fn accepts(
+    fn can_accept_floors(
         &self,
         partition: Partition,
-        floors: &Retired,
+        floors: &RetiredOrigins,
         deferred: &BTreeSet<Origin>,
-        held: &dyn Held,
+        local_state: &dyn LocalState,
     ) -> bool {
-        let retired = held.retired(partition);
-        retired.agrees(&held.vector(partition), floors)
-            && retired.agrees(&held.seen(partition), floors)
+        let retired = local_state.retired_origins(partition);
+        retired.agrees_with_proposal(&local_state.vector(partition), floors)
+            && retired.agrees_with_proposal(&local_state.seen(partition), floors)
             && !deferred.iter().chain([&self.topology.me()]).any(|origin| floors.contains(*origin))
     }
 
-    pub(super) fn vote(
+    pub(super) fn on_retire_proposal(
         &self,
         to: ReplicaId,
         round: u64,
         floors: &PartitionFloors,
-        context: &mut Context<'_>,
+        context: &mut EventContext<'_>,
     ) {
         let me = self.topology.me().replica;
-        let held = context.held;
-        let deferred = held.deferred_origins();
-        let objects = |(partition, floors): &(&Partition, &Retired)| {
-            (self.topology.holds(me, **partition) || held.is_kept(**partition))
-                && !self.accepts(**partition, floors, &deferred, held)
+        let local_state = context.local_state;
+        let deferred = local_state.deferred_origins();
+        let should_reject = |(partition, floors): &(&Partition, &RetiredOrigins)| {
+            (self.topology.is_replica_of(me, **partition) || local_state.is_kept(**partition))
+                && !self.can_accept_floors(**partition, floors, &deferred, local_state)
         };
-        let rejected = floors.iter().filter(objects).map(|(partition, _)| *partition).collect();
+        let rejected = floors.iter().filter(should_reject).map(|(partition, _)| *partition).collect();
         context.send(to, Message::RetireVote { round, rejected });
     }
 
-    pub(super) fn count_vote(
+    pub(super) fn on_retire_vote(
         &mut self,
         from: ReplicaId,
         round: u64,
         rejected: &[Partition],
-        context: &mut Context<'_>,
+        context: &mut EventContext<'_>,
     ) {
-        if round == self.retirement.round && self.retirement.awaited.remove(&from) {
-            rejected.iter().for_each(|partition| drop(self.retirement.proposed.remove(partition)));
+        if round == self.retirement.round && self.retirement.pending_voters.remove(&from) {
+            rejected.iter().for_each(|partition| drop(self.retirement.proposed_floors.remove(partition)));
             self.conclude_retirement(context);
         }
     }
 
-    fn conclude_retirement(&mut self, context: &mut Context<'_>) {
-        if !self.retirement.awaited.is_empty() || self.retirement.proposed.is_empty() {
+    fn conclude_retirement(&mut self, context: &mut EventContext<'_>) {
+        if !self.retirement.pending_voters.is_empty() || self.retirement.proposed_floors.is_empty() {
             return;
         }
-        let floors = std::mem::take(&mut self.retirement.proposed);
+        let floors = std::mem::take(&mut self.retirement.proposed_floors);
         for (id, peer) in self.peers.iter().filter(|(_, peer)| peer.link.is_some()) {
-            let shared = peer.shared.iter().filter_map(|it| Some((*it, floors.get(it)?.clone())));
+            let shared = peer.shared_partitions.iter().filter_map(|it| Some((*it, floors.get(it)?.clone())));
             let shared: PartitionFloors = shared.collect();
             if !shared.is_empty() {
-                context.send(*id, Message::Retired(shared));
+                context.send(*id, Message::OriginsRetired(shared));
             }
         }
-        self.retire(floors, context);
+        self.apply_retirement(floors, context);
     }
 
     /// Handles origins that a peer has retired. This node retires them too if it has their entries, and
     /// requests a transfer if it lacks some.
-    pub(super) fn follow_retirement(
+    pub(super) fn on_origins_retired(
         &mut self,
         from: ReplicaId,
         mut floors: PartitionFloors,
-        context: &mut Context<'_>,
+        context: &mut EventContext<'_>,
     ) {
         let me = self.topology.me().replica;
-        let held = context.held;
-        let deferred = held.deferred_origins();
-        let mut behind = Vec::new();
+        let local_state = context.local_state;
+        let deferred = local_state.deferred_origins();
+        let mut lagging_partitions = Vec::new();
         floors.retain(|partition, floors| {
-            if !self.topology.holds(me, *partition) {
+            if !self.topology.is_replica_of(me, *partition) {
                 return false;
             }
-            let accepts = self.accepts(*partition, floors, &deferred, held);
-            if !accepts && held.retired(*partition).entries() < floors.entries() {
-                behind.push(*partition);
+            let accepts = self.can_accept_floors(*partition, floors, &deferred, local_state);
+            if !accepts && local_state.retired_origins(*partition).total_entries() < floors.total_entries() {
+                lagging_partitions.push(*partition);
             }
             accepts
         });
-        self.retire(floors, context);
-        self.log_truncated(from, behind, context);
+        self.apply_retirement(floors, context);
+        self.queue_transfers(from, lagging_partitions, context);
     }
 
-    fn retire(&mut self, floors: PartitionFloors, context: &mut Context<'_>) {
+    fn apply_retirement(&mut self, floors: PartitionFloors, context: &mut EventContext<'_>) {
         let is_retired = |(partition, origin): &(Partition, Origin)| {
             floors.get(partition).is_some_and(|floors| floors.contains(*origin))
         };
         self.peers.values_mut().for_each(|peer| peer.stalls.retain(|key, _| !is_retired(key)));
         if !floors.is_empty() {
-            context.effects.push(Effect::Retire(floors));
+            context.effects.push(Effect::RetireOrigins(floors));
         }
     }
 
     /// Sends a peer the floors of each partition in which its version vector counts fewer retired entries
     /// than this node's.
-    pub(super) fn share_floors(&self, to: ReplicaId, theirs: &PartitionVectors, context: &mut Context<'_>) {
+    pub(super) fn send_newer_floors(
+        &self,
+        to: ReplicaId,
+        peer_vectors: &PartitionVectors,
+        context: &mut EventContext<'_>,
+    ) {
         if !self.peers.get(&to).is_some_and(|peer| peer.supports_recovery) {
             return;
         }
-        let shared = theirs.iter().filter(|(partition, _)| self.topology.holds(to, **partition));
-        let ahead = shared.filter_map(|(partition, vector)| {
-            let retired = context.held.retired(*partition);
-            (retired.entries() > vector.get(&Origin::RETIRED)).then_some((*partition, retired))
+        let shared =
+            peer_vectors.iter().filter(|(partition, _)| self.topology.is_replica_of(to, **partition));
+        let newer_floors = shared.filter_map(|(partition, vector)| {
+            let retired = context.local_state.retired_origins(*partition);
+            (retired.total_entries() > vector.get(&Origin::RETIRED)).then_some((*partition, retired))
         });
-        let ahead: PartitionFloors = ahead.collect();
-        if !ahead.is_empty() {
-            context.send(to, Message::Retired(ahead));
+        let newer_floors: PartitionFloors = newer_floors.collect();
+        if !newer_floors.is_empty() {
+            context.send(to, Message::OriginsRetired(newer_floors));
         }
     }
 }

@@ -17,118 +17,129 @@ use std::time::Duration;
 use crdts::CvRDT;
 use sojourn_model::session::{Partition, ReplicaId, VersionVector};
 
-use super::{Context, Core, Held, Message};
+use super::{Core, EventContext, LocalState, Message};
 use crate::vectors::PartitionVectors;
 
 /// The maximum number of reports per peer and partition that wait for their entries to arrive. Further
 /// reports are merged into the newest one, which can overestimate staleness but never underestimate it.
-const AWAITED_MAX: usize = 4;
+const PENDING_REPORTS_MAX: usize = 4;
 
 /// Tracks a peer's reports, to compute the last time at which this node had all of the peer's entries.
 #[derive(Debug, Default)]
-pub(super) struct Reported {
+pub(super) struct PeerFreshness {
     /// The latest time for which the peer has reported all of its entries, on the open link or the previous
     /// one.
-    until: Option<Duration>,
-    partitions: BTreeMap<Partition, ReportedPartition>,
+    reported_through: Option<Duration>,
+    partitions: BTreeMap<Partition, PartitionFreshness>,
     /// The entries reported since the last heartbeat. The next heartbeat assigns them a time.
-    undated: PartitionVectors,
+    undated_vectors: PartitionVectors,
 }
 
 #[derive(Debug, Default)]
-struct ReportedPartition {
-    on_this_link: bool,
+struct PartitionFreshness {
+    is_reported_on_current_link: bool,
     /// The last time at which this node had all of the peer's entries. Applies only while the partition is
     /// not fresh as of [`PeerFreshness::reported_through`].
-    as_of: Option<Duration>,
+    last_fresh_at: Option<Duration>,
     /// The reports whose entries had not all arrived at the last check, oldest first.
-    awaited: VecDeque<Awaited>,
+    pending_reports: VecDeque<PendingReport>,
 }
 
 #[derive(Debug)]
-struct Awaited {
+struct PendingReport {
     as_of: Duration,
     vector: VersionVector,
 }
 
-impl Reported {
+impl PeerFreshness {
     /// Discards pending reports when a new link opens, because the peer may have lost the entries that it
     /// reported. The freshness reached so far is kept.
-    pub(super) fn begin_link(&mut self, held: &dyn Held) {
-        self.undated.clear();
-        let until = self.until;
-        for (partition, told) in &mut self.partitions {
-            told.as_of = told.as_of(until, *partition, held);
-            told.awaited.clear();
-            told.on_this_link = false;
+    pub(super) fn reset_for_new_link(&mut self, local_state: &dyn LocalState) {
+        self.undated_vectors.clear();
+        let until = self.reported_through;
+        for (partition, freshness) in &mut self.partitions {
+            freshness.last_fresh_at = freshness.fresh_as_of(until, *partition, local_state);
+            freshness.pending_reports.clear();
+            freshness.is_reported_on_current_link = false;
         }
     }
 
     /// Records the latest entries that the peer has reported. They count once the next heartbeat assigns them
     /// a time.
-    pub(super) fn hear(&mut self, vectors: PartitionVectors) {
+    pub(super) fn record_report(&mut self, vectors: PartitionVectors) {
         for (partition, vector) in vectors {
-            self.undated.entry(partition).or_default().merge(vector);
+            self.undated_vectors.entry(partition).or_default().merge(vector);
         }
     }
 
     /// Records that the peer has now reported every entry that it had at `moment`.
-    pub(super) fn date(&mut self, moment: Duration, held: &dyn Held) {
-        for (partition, vector) in std::mem::take(&mut self.undated) {
-            let told = self.partitions.entry(partition).or_default();
-            told.wait_for(self.until, Awaited { as_of: moment, vector });
+    pub(super) fn mark_reported_through(&mut self, moment: Duration, local_state: &dyn LocalState) {
+        for (partition, vector) in std::mem::take(&mut self.undated_vectors) {
+            let freshness = self.partitions.entry(partition).or_default();
+            freshness.add_pending_report(self.reported_through, PendingReport { as_of: moment, vector });
         }
-        self.until = self.until.max(Some(moment));
-        for (partition, told) in &mut self.partitions {
-            if !told.awaited.is_empty() {
-                told.look(*partition, held);
+        self.reported_through = self.reported_through.max(Some(moment));
+        for (partition, freshness) in &mut self.partitions {
+            if !freshness.pending_reports.is_empty() {
+                freshness.drop_satisfied_reports(*partition, local_state);
             }
         }
     }
 
     /// Returns the last time at which this node provably had all of the peer's entries in the partition.
-    fn as_of(&self, partition: Partition, held: &dyn Held) -> Option<Duration> {
-        self.partitions.get(&partition)?.as_of(self.until, partition, held)
+    fn fresh_as_of(&self, partition: Partition, local_state: &dyn LocalState) -> Option<Duration> {
+        self.partitions.get(&partition)?.fresh_as_of(self.reported_through, partition, local_state)
     }
 }
 
-impl ReportedPartition {
-    fn as_of(&self, until: Option<Duration>, partition: Partition, held: &dyn Held) -> Option<Duration> {
-        let reached =
-            self.awaited.iter().take_while(|awaited| held.lacking(partition, &awaited.vector) == 0).count();
-        if self.on_this_link
-            && (reached == self.awaited.len() || sojourn_model::injected_bug!(FreshBeforeItCame))
-        {
-            return until;
-        }
-        let last = reached.checked_sub(1).and_then(|last| self.awaited.get(last));
-        last.map(|awaited| awaited.as_of).max(self.as_of)
-    }
-
-    fn wait_for(&mut self, until: Option<Duration>, next: Awaited) {
-        // The partition was up to date until this report. Save that time, because it applies until the new
-        // entries arrive.
+impl PartitionFreshness {
+    fn fresh_as_of(
+        &self,
+        reported_through: Option<Duration>,
+        partition: Partition,
+        local_state: &dyn LocalState,
+    ) -> Option<Duration> {
+        let reached = self
+            .pending_reports
+            .iter()
+            .take_while(|report| local_state.count_missing(partition, &report.vector) == 0)
+            .count();
         // With no report outstanding, the peer has nothing that this node lacks, so every heartbeat extends
         // the freshness.
-        if self.on_this_link && self.awaited.is_empty() {
-            self.as_of = until;
+        if self.is_reported_on_current_link
+            && (reached == self.pending_reports.len() || sojourn_model::injected_bug!(FreshBeforeItCame))
+        {
+            return reported_through;
         }
-        self.on_this_link = true;
-        let is_full = self.awaited.len() >= AWAITED_MAX;
-        match self.awaited.back_mut().filter(|_| is_full) {
+        let last = reached.checked_sub(1).and_then(|last| self.pending_reports.get(last));
+        last.map(|report| report.as_of).max(self.last_fresh_at)
+    }
+
+    fn add_pending_report(&mut self, reported_through: Option<Duration>, next: PendingReport) {
+        // The partition was up to date until this report. Save that time, because it applies until the new
+        // entries arrive.
+        if self.is_reported_on_current_link && self.pending_reports.is_empty() {
+            self.last_fresh_at = reported_through;
+        }
+        self.is_reported_on_current_link = true;
+        let is_full = self.pending_reports.len() >= PENDING_REPORTS_MAX;
+        match self.pending_reports.back_mut().filter(|_| is_full) {
             Some(last) => {
                 last.as_of = next.as_of;
                 last.vector.merge(next.vector);
             }
-            None => self.awaited.push_back(next),
+            None => self.pending_reports.push_back(next),
         }
     }
 
-    fn look(&mut self, partition: Partition, held: &dyn Held) {
-        while let Some(next) = self.awaited.front().filter(|next| held.lacking(partition, &next.vector) == 0)
+    fn drop_satisfied_reports(&mut self, partition: Partition, local_state: &dyn LocalState) {
+        while let Some(next) = self
+            .pending_reports
+            .front()
+            .filter(|next| local_state.count_missing(partition, &next.vector) == 0)
         {
-            self.as_of = Some(next.as_of);
-            self.awaited.pop_front();
+            self.last_fresh_at = Some(next.as_of);
+            self.pending_reports.pop_front();
         }
     }
 }
@@ -142,39 +153,46 @@ impl Core {
         &self,
         partition: Partition,
         now: Duration,
-        held: &dyn Held,
+        local_state: &dyn LocalState,
     ) -> BTreeMap<String, Option<Duration>> {
         let me = self.topology.me().replica;
-        let of = |replica: &ReplicaId| {
+        let replica_fresh_as_of = |replica: &ReplicaId| {
             if *replica == me {
                 return Some(now);
             }
-            self.peers.get(replica)?.reported.as_of(partition, held)
+            self.peers.get(replica)?.freshness.fresh_as_of(partition, local_state)
         };
         let regions = self.topology.replicas(partition).into_iter().flatten();
         let known = regions.filter(|(_, replicas)| !replicas.is_empty());
         // `None` sorts before `Some`, so a single unknown replica makes its whole region unknown.
-        known.map(|(name, ids)| (name.clone(), ids.iter().map(of).min().flatten())).collect()
+        known.map(|(name, ids)| (name.clone(), ids.iter().map(replica_fresh_as_of).min().flatten())).collect()
     }
 
     /// Sends a heartbeat, preceded by a report of this node's new entries. `latest_cache` caches the engine's
     /// vectors across peers.
-    pub(super) fn send_beat(
+    pub(super) fn send_heartbeat(
         &mut self,
         to: ReplicaId,
-        seen: &mut PartitionVectors,
-        context: &mut Context<'_>,
+        latest_cache: &mut PartitionVectors,
+        context: &mut EventContext<'_>,
     ) {
         let Some(peer) = self.peers.get_mut(&to) else { return };
         let Some(link) = &mut peer.link else { return };
-        let beat = link.beat(context.time(), context.held);
+        let beat = link.build_heartbeat(context.clock_reading(), context.local_state);
         // The receiver can assign a time to a report only if the heartbeat has an echo.
         if beat.echo_us > 0 {
             // Keep reporting partitions that are no longer shared. The peer may still have the old layout,
             // and would take silence to mean that nothing has changed.
-            let once_shared = link.vectors_sent.keys().filter(|partition| !peer.shared.contains(*partition));
-            let told = peer.shared.iter().chain(once_shared).copied().collect::<Vec<_>>();
-            let news = news(&told, &mut link.vectors_sent, seen, context.held);
+            let formerly_shared =
+                link.reported_vectors.keys().filter(|partition| !peer.shared_partitions.contains(*partition));
+            let partitions_to_report =
+                peer.shared_partitions.iter().chain(formerly_shared).copied().collect::<Vec<_>>();
+            let news = collect_unreported_entries(
+                &partitions_to_report,
+                &mut link.reported_vectors,
+                latest_cache,
+                context.local_state,
+            );
             if !news.is_empty() {
                 context.send(to, Message::Seen(news));
             }
@@ -185,25 +203,26 @@ impl Core {
 
 /// Returns the latest entries that are not yet in `reported`, and adds them to it. A partition that was never
 /// reported is included even if it is empty.
-fn news(
+fn collect_unreported_entries(
     partitions: &[Partition],
-    told: &mut PartitionVectors,
+    reported: &mut PartitionVectors,
     seen: &mut PartitionVectors,
-    held: &dyn Held,
+    local_state: &dyn LocalState,
 ) -> PartitionVectors {
-    let mut news = PartitionVectors::new();
+    let mut unreported = PartitionVectors::new();
     for partition in partitions {
-        let seen = seen.entry(*partition).or_insert_with(|| held.seen(*partition));
-        let before = told.get(partition);
-        if before == Some(seen) {
+        let seen = seen.entry(*partition).or_insert_with(|| local_state.seen(*partition));
+        let previous = reported.get(partition);
+        if previous == Some(seen) {
             continue;
         }
-        let is_new = |(origin, seq): &(&_, &u64)| before.is_none_or(|before| before.get(origin) < **seq);
+        let is_new =
+            |(origin, seq): &(&_, &u64)| previous.is_none_or(|previous| previous.get(origin) < **seq);
         let dots = seen.dots.iter().filter(is_new).map(|(origin, seq)| (*origin, *seq)).collect();
-        news.insert(*partition, VersionVector { dots });
-        told.insert(*partition, seen.clone());
+        unreported.insert(*partition, VersionVector { dots });
+        reported.insert(*partition, seen.clone());
     }
-    news
+    unreported
 }
 
 #[cfg(test)]

@@ -16,88 +16,89 @@ use std::time::Duration;
 use sojourn_model::placement::majority;
 use sojourn_model::session::{Partition, ReplicaId, VersionVector};
 
-use super::{Context, Core, Effect, Held, Message};
+use super::{Core, Effect, EventContext, LocalState, Message};
 use crate::vectors::PartitionVectors;
 
 /// How long a sync point may make no progress before the records are transferred instead, in multiples of
 /// `gossip_stall_ms`. Such a sync point is assumed to lie beyond a gap that no node can fill.
-const STALLS_MAX: u32 = 5;
+const TRANSFER_DELAY_STALL_INTERVALS: u32 = 5;
 
 /// How long to wait for the remaining connected replicas after reaching a majority, in multiples of
 /// `gossip_stall_ms`.
-const OTHERS_STALLS: u32 = 5;
+const STRAGGLER_WAIT_STALL_INTERVALS: u32 = 5;
 
 /// The time between reports of a completed sync to the membership, in multiples of `gossip_stall_ms`.
-const REPORT_STALLS: u32 = 2;
+const REPORT_PERIOD_STALL_INTERVALS: u32 = 2;
 
 /// This node's progress in syncing the partitions that it gains in the next layout.
-pub(super) struct Sync {
+pub(super) struct LayoutSync {
     layout_version: u64,
-    partitions: BTreeMap<Partition, Syncing>,
-    next_report: Duration,
+    partitions: BTreeMap<Partition, PartitionSync>,
+    next_report_at: Duration,
 }
 
 /// The sync progress of one partition.
-struct Syncing {
+struct PartitionSync {
     /// The groups of replicas to sync from. A majority of any one group is sufficient.
-    groups: Vec<Vec<ReplicaId>>,
-    points: BTreeMap<ReplicaId, Point>,
+    source_groups: Vec<Vec<ReplicaId>>,
+    sync_points: BTreeMap<ReplicaId, SyncPoint>,
     /// When this node first reached the sync points of a majority.
-    enough_since: Option<Duration>,
-    done: bool,
+    majority_reached_at: Option<Duration>,
+    is_synced: bool,
 }
 
 /// The entries that a replica had when it received the sync request, and this node's progress toward them.
-struct Point {
+struct SyncPoint {
     vector: VersionVector,
-    reached: bool,
+    is_reached: bool,
     /// The number of the sync point's entries that this node lacked at the last check.
-    lacking: u64,
-    since: Duration,
+    missing_count: u64,
+    last_progress_at: Duration,
     /// Whether a transfer from the replica is in progress that started after this sync point was received.
-    transfer: bool,
+    is_transferring: bool,
 }
 
-impl Syncing {
-    fn replicas(&self) -> impl Iterator<Item = ReplicaId> {
-        self.groups.iter().flatten().copied()
+impl PartitionSync {
+    fn source_replicas(&self) -> impl Iterator<Item = ReplicaId> {
+        self.source_groups.iter().flatten().copied()
     }
 
-    fn has_reached(&self, replica: ReplicaId) -> bool {
-        self.points.get(&replica).is_some_and(|point| point.reached)
+    fn has_reached_sync_point(&self, replica: ReplicaId) -> bool {
+        self.sync_points.get(&replica).is_some_and(|point| point.is_reached)
     }
 
     /// Returns whether this node has reached the sync points of a majority of any one group.
-    fn is_enough(&self, me: ReplicaId) -> bool {
-        let reached = |replica: &&ReplicaId| **replica == me || self.has_reached(**replica);
-        self.groups.iter().any(|group| group.iter().filter(reached).count() >= majority(group.len()))
+    fn has_reached_majority(&self, me: ReplicaId) -> bool {
+        let reached = |replica: &&ReplicaId| **replica == me || self.has_reached_sync_point(**replica);
+        self.source_groups.iter().any(|group| group.iter().filter(reached).count() >= majority(group.len()))
     }
 
     /// Returns whether the partition is synced. This requires a majority, after which the other connected
     /// replicas are awaited for at most `straggler_wait`.
-    fn is_done(
+    fn check_synced(
         &mut self,
         me: ReplicaId,
         is_connected: impl Fn(ReplicaId) -> bool,
-        patience: Duration,
+        straggler_wait: Duration,
         now: Duration,
     ) -> bool {
-        if !self.is_enough(me) {
+        if !self.has_reached_majority(me) {
             return false;
         }
-        let since = *self.enough_since.get_or_insert(now);
-        let mut awaited = self.replicas().filter(|replica| *replica != me && is_connected(*replica));
-        now.saturating_sub(since) >= patience || awaited.all(|replica| self.has_reached(replica))
+        let since = *self.majority_reached_at.get_or_insert(now);
+        let mut awaited = self.source_replicas().filter(|replica| *replica != me && is_connected(*replica));
+        now.saturating_sub(since) >= straggler_wait
+            || awaited.all(|replica| self.has_reached_sync_point(replica))
     }
 }
 
-impl Point {
-    fn advance(&mut self, partition: Partition, held: &dyn Held, now: Duration) {
-        let lacking = held.lacking(partition, &self.vector);
-        self.reached |= lacking == 0;
-        if lacking < self.lacking {
-            self.lacking = lacking;
-            self.since = now;
+impl SyncPoint {
+    fn update_progress(&mut self, partition: Partition, local_state: &dyn LocalState, now: Duration) {
+        let missing = local_state.count_missing(partition, &self.vector);
+        self.is_reached |= missing == 0;
+        if missing < self.missing_count {
+            self.missing_count = missing;
+            self.last_progress_at = now;
         }
     }
 }
@@ -107,30 +108,38 @@ impl Core {
     /// the beginning.
     pub(super) fn plan_sync(&mut self) {
         let layout_version = self.topology.layout_version();
-        let partitions = self.topology.to_sync();
+        let partitions = self.topology.partitions_to_sync();
         if partitions.is_empty() {
-            self.sync = None;
-        } else if self.sync.as_ref().is_none_or(|sync| sync.layout_version != layout_version) {
-            let begin = |groups| Syncing { groups, points: BTreeMap::new(), enough_since: None, done: false };
-            let partitions = partitions.into_iter().map(|(partition, groups)| (partition, begin(groups)));
+            self.layout_sync = None;
+        } else if self.layout_sync.as_ref().is_none_or(|sync| sync.layout_version != layout_version) {
+            let begin = |source_groups| PartitionSync {
+                source_groups,
+                sync_points: BTreeMap::new(),
+                majority_reached_at: None,
+                is_synced: false,
+            };
+            let partitions =
+                partitions.into_iter().map(|(partition, source_groups)| (partition, begin(source_groups)));
             let partitions = partitions.collect();
-            self.sync = Some(Sync { layout_version, partitions, next_report: Duration::ZERO });
+            self.layout_sync =
+                Some(LayoutSync { layout_version, partitions, next_report_at: Duration::ZERO });
         }
     }
 
     /// Notifies all connected peers of the newest layout version that this node knows.
-    pub(super) fn announce_layout(&self, context: &mut Context<'_>) {
+    pub(super) fn announce_layout(&self, context: &mut EventContext<'_>) {
         for (id, _) in self.peers.iter().filter(|(_, peer)| peer.link.is_some()) {
             context.send(*id, Message::LayoutVersion(self.topology.layout_version()));
         }
     }
 
     /// Requests the missing sync points from connected replicas.
-    pub(super) fn request_sync(&self, context: &mut Context<'_>) {
-        let Some(sync) = &self.sync else { return };
+    pub(super) fn request_sync_points(&self, context: &mut EventContext<'_>) {
+        let Some(sync) = &self.layout_sync else { return };
         let mut wanted: BTreeMap<ReplicaId, Vec<Partition>> = BTreeMap::new();
-        for (partition, syncing) in sync.partitions.iter().filter(|(_, syncing)| !syncing.done) {
-            let unknown = syncing.replicas().filter(|replica| !syncing.points.contains_key(replica));
+        for (partition, syncing) in sync.partitions.iter().filter(|(_, syncing)| !syncing.is_synced) {
+            let unknown =
+                syncing.source_replicas().filter(|replica| !syncing.sync_points.contains_key(replica));
             for replica in unknown.filter(|replica| self.is_connected(*replica)) {
                 wanted.entry(replica).or_default().push(*partition);
             }
@@ -143,99 +152,115 @@ impl Core {
 
     /// Responds to a sync request with this node's latest entries. Ignores the request if this node does not
     /// know the layout yet; the peer retries later.
-    pub(super) fn sync_request(
+    pub(super) fn on_sync_request(
         &self,
         from: ReplicaId,
         layout_version: u64,
         partitions: Vec<Partition>,
-        context: &mut Context<'_>,
+        context: &mut EventContext<'_>,
     ) {
         if self.topology.layout_version() < layout_version {
             return;
         }
         let me = self.topology.me().replica;
         let served = partitions.into_iter().filter(|partition| self.topology.serves(me, *partition));
-        let vectors = served.map(|partition| (partition, context.held.seen(partition))).collect();
+        let vectors = served.map(|partition| (partition, context.local_state.seen(partition))).collect();
         context.send(from, Message::SyncPoint { layout_version, vectors });
     }
 
     /// Records a replica's sync points, and checks whether the sync is complete.
-    pub(super) fn sync_point(
+    pub(super) fn on_sync_points(
         &mut self,
         from: ReplicaId,
         layout_version: u64,
         vectors: PartitionVectors,
-        context: &mut Context<'_>,
+        context: &mut EventContext<'_>,
     ) {
-        let Some(sync) = self.sync.as_mut().filter(|sync| sync.layout_version == layout_version) else {
+        let Some(sync) = self.layout_sync.as_mut().filter(|sync| sync.layout_version == layout_version)
+        else {
             return;
         };
         for (partition, vector) in vectors {
             let Some(syncing) = sync.partitions.get_mut(&partition) else { continue };
-            let since = context.now;
-            let point = Point { vector, reached: false, lacking: u64::MAX, since, transfer: false };
+            let last_progress_at = context.now;
+            let point = SyncPoint {
+                vector,
+                is_reached: false,
+                missing_count: u64::MAX,
+                last_progress_at,
+                is_transferring: false,
+            };
             // Keep the first sync point. Replacing it with newer ones would move the target under constant
             // writes.
-            syncing.points.entry(from).or_insert(point);
+            syncing.sync_points.entry(from).or_insert(point);
         }
-        self.check_sync(context);
+        self.check_sync_progress(context);
     }
 
     /// Updates the progress of each partition, and emits `Effect::Synced` once all partitions are synced.
-    pub(super) fn check_sync(&mut self, context: &mut Context<'_>) {
-        let stall = Duration::from_millis(self.config.gossip_stall_ms);
-        let Some(mut sync) = self.sync.take() else { return };
-        for (partition, syncing) in sync.partitions.iter_mut().filter(|(_, syncing)| !syncing.done) {
+    pub(super) fn check_sync_progress(&mut self, context: &mut EventContext<'_>) {
+        let stall_interval = Duration::from_millis(self.config.gossip_stall_ms);
+        let Some(mut sync) = self.layout_sync.take() else { return };
+        for (partition, syncing) in sync.partitions.iter_mut().filter(|(_, syncing)| !syncing.is_synced) {
             syncing
-                .points
+                .sync_points
                 .values_mut()
-                .for_each(|point| point.advance(*partition, context.held, context.now));
-            let (me, patience) = (self.topology.me().replica, stall * OTHERS_STALLS);
-            syncing.done = syncing.is_done(me, |peer| self.is_connected(peer), patience, context.now);
-            if !syncing.done {
-                self.transfer_beyond_holes(*partition, syncing, stall * STALLS_MAX, context.now);
+                .for_each(|point| point.update_progress(*partition, context.local_state, context.now));
+            let me = self.topology.me().replica;
+            let straggler_wait = stall_interval * STRAGGLER_WAIT_STALL_INTERVALS;
+            syncing.is_synced =
+                syncing.check_synced(me, |peer| self.is_connected(peer), straggler_wait, context.now);
+            if !syncing.is_synced {
+                self.queue_transfer_if_stalled(
+                    *partition,
+                    syncing,
+                    stall_interval * TRANSFER_DELAY_STALL_INTERVALS,
+                    context.now,
+                );
             }
         }
-        if sync.partitions.values().all(|syncing| syncing.done) && context.now >= sync.next_report {
-            sync.next_report = context.now + stall * REPORT_STALLS;
-            let (layout_version, partitions) =
-                (sync.layout_version, sync.partitions.keys().copied().collect());
+        if sync.partitions.values().all(|syncing| syncing.is_synced) && context.now >= sync.next_report_at {
+            sync.next_report_at = context.now + stall_interval * REPORT_PERIOD_STALL_INTERVALS;
+            let layout_version = sync.layout_version;
+            let partitions = sync.partitions.keys().copied().collect();
             context.effects.push(Effect::Synced { layout_version, partitions });
         }
-        self.sync = Some(sync);
-        self.start_transfers(context);
+        self.layout_sync = Some(sync);
+        self.start_queued_transfers(context);
     }
 
-    fn transfer_beyond_holes(
+    fn queue_transfer_if_stalled(
         &mut self,
         partition: Partition,
-        syncing: &mut Syncing,
-        stall: Duration,
+        syncing: &mut PartitionSync,
+        stall_timeout: Duration,
         now: Duration,
     ) {
-        let stands_still = |point: &Point| !point.reached && now.saturating_sub(point.since) >= stall;
-        let mut behind = syncing.points.iter_mut().filter(|(_, point)| stands_still(point));
-        if let Some((from, point)) = behind.next()
-            && !self.transfers.contains_key(&partition)
+        let is_stalled = |point: &SyncPoint| {
+            !point.is_reached && now.saturating_sub(point.last_progress_at) >= stall_timeout
+        };
+        let mut stalled_points = syncing.sync_points.iter_mut().filter(|(_, point)| is_stalled(point));
+        if let Some((from, point)) = stalled_points.next()
+            && !self.active_transfers.contains_key(&partition)
         {
-            point.since = now;
-            self.transfers_waiting.entry(partition).or_insert(*from);
+            point.last_progress_at = now;
+            self.queued_transfers.entry(partition).or_insert(*from);
         }
     }
 
-    pub(super) fn sync_transfer_started(&mut self, partition: Partition, from: ReplicaId) {
-        if let Some(point) = self.point(partition, from) {
-            point.transfer = true;
+    pub(super) fn record_sync_transfer_start(&mut self, partition: Partition, from: ReplicaId) {
+        if let Some(point) = self.sync_point_mut(partition, from) {
+            point.is_transferring = true;
         }
     }
 
     /// Marks a replica's sync point as reached if a transfer from that replica has completed.
-    pub(super) fn sync_transferred(&mut self, partition: Partition, from: ReplicaId, complete: bool) {
-        if let Some(point) = self.point(partition, from) {
+    pub(super) fn record_sync_transfer_end(&mut self, partition: Partition, from: ReplicaId, complete: bool) {
+        if let Some(point) = self.sync_point_mut(partition, from) {
             // A transfer that started before the sync point was received may lack some of its entries, so it
             // does not count.
-            point.reached |= complete && point.transfer;
-            point.transfer = false;
+            point.is_reached |= complete && point.is_transferring;
+            point.is_transferring = false;
         }
     }
 
@@ -243,12 +268,12 @@ impl Core {
     /// are synced. Returns `None` if there is nothing to sync.
     #[must_use]
     pub fn sync_progress(&self) -> Option<(usize, usize)> {
-        let partitions = &self.sync.as_ref()?.partitions;
-        Some((partitions.len(), partitions.values().filter(|syncing| syncing.done).count()))
+        let partitions = &self.layout_sync.as_ref()?.partitions;
+        Some((partitions.len(), partitions.values().filter(|syncing| syncing.is_synced).count()))
     }
 
-    fn point(&mut self, partition: Partition, replica: ReplicaId) -> Option<&mut Point> {
-        self.sync.as_mut()?.partitions.get_mut(&partition)?.points.get_mut(&replica)
+    fn sync_point_mut(&mut self, partition: Partition, replica: ReplicaId) -> Option<&mut SyncPoint> {
+        self.layout_sync.as_mut()?.partitions.get_mut(&partition)?.sync_points.get_mut(&replica)
     }
 }
 

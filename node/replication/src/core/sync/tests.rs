@@ -8,54 +8,55 @@ use crate::core::{Effect, Event};
 
 use super::*;
 
-const A_MINUTE: Duration = Duration::from_secs(60);
+const ONE_MINUTE: Duration = Duration::from_secs(60);
 
-fn covers(held: &PartitionVectors, wanted: &PartitionVectors) -> bool {
+fn covers_all_vectors(actual: &PartitionVectors, wanted: &PartitionVectors) -> bool {
     let holds = |(partition, vector): (&Partition, &VersionVector)| {
-        vector.dots.iter().all(|(origin, seq)| held[partition].get(origin) >= *seq)
+        vector.dots.iter().all(|(origin, seq)| actual[partition].get(origin) >= *seq)
     };
     wanted.iter().all(holds)
 }
 
-fn has_reported(net: &Net, node: u16) -> bool {
-    !net.nodes[&node].reports.is_empty()
+fn has_reported_synced(net: &TestCluster, node: u16) -> bool {
+    !net.nodes[&node].sync_reports.is_empty()
 }
 
 /// Returns a layout change in which region `r0` moves from nodes 1 to 4 to nodes 1, 2 and 5. Region `r1` is
 /// unchanged.
-fn change() -> Layout {
-    layout(1, &[&[1, 2, 3, 4], &[6, 7]]).toward(layout(2, &[&[1, 2, 5], &[6, 7]]))
+fn layout_change() -> Layout {
+    layout(1, &[&[1, 2, 3, 4], &[6, 7]]).with_next_layout(layout(2, &[&[1, 2, 5], &[6, 7]]))
 }
 
-fn net_before_the_change(seed: u64) -> Net {
-    let mut net = Net::new(seed, &[5, 2], &ReplicationConfig::default());
+fn cluster_before_layout_change(seed: u64) -> TestCluster {
+    let mut net = TestCluster::new(seed, &[5, 2], &ReplicationConfig::default());
     for node in 1..=7 {
-        net.learn(node, &layout(1, &[&[1, 2, 3, 4], &[6, 7]]));
+        net.apply_layout(node, &layout(1, &[&[1, 2, 3, 4], &[6, 7]]));
     }
     net.connect_all();
-    net.settle();
+    net.deliver_all();
     net
 }
 
 #[test]
-fn a_fifth_node_joins_under_load_and_holds_what_a_majority_held() {
+fn node_joining_under_load_syncs_all_majority_writes() {
     for seed in 0..20 {
-        let mut net = net_before_the_change(seed);
+        let mut net = cluster_before_layout_change(seed);
         let mut known: BTreeMap<u16, PartitionVectors> = BTreeMap::new();
         for step in 0..1_500 {
-            let pairs = net.pairs();
+            let pairs = net.node_pairs();
             let (a, b) = pairs[net.rng.random_range(0..pairs.len())];
             match net.rng.random_range(0..100) {
                 0..25 if a != 5 => {
-                    let (partition, bytes) = (net.rng.random_range(0..4), net.rng.random_range(0..200));
+                    let partition = net.rng.random_range(0..4);
+                    let bytes = net.rng.random_range(0..200);
                     net.write(a, partition, bytes);
                 }
-                25..27 => net.cut(a, b),
+                25..27 => net.disconnect(a, b),
                 27..33 => net.connect(a, b),
-                33..36 => net.advance(Duration::from_millis(50)),
+                33..36 => net.advance_clock(Duration::from_millis(50)),
                 36..38 if step > 300 && !known.contains_key(&a) => {
                     known.insert(a, net.vectors(a));
-                    net.learn(a, &change());
+                    net.apply_layout(a, &layout_change());
                 }
                 _ => {
                     net.deliver_one();
@@ -65,10 +66,10 @@ fn a_fifth_node_joins_under_load_and_holds_what_a_majority_held() {
         let late: Vec<u16> = (1..=7).filter(|node| !known.contains_key(node)).collect();
         for node in late {
             known.insert(node, net.vectors(node));
-            net.learn(node, &change());
+            net.apply_layout(node, &layout_change());
         }
-        net.quiet_until("synced", A_MINUTE, |net| has_reported(net, 5));
-        let (version, held) = &net.nodes[&5].reports[0];
+        net.run_until("synced", ONE_MINUTE, |net| has_reported_synced(net, 5));
+        let (version, held) = &net.nodes[&5].sync_reports[0];
         assert_eq!(*version, 2);
         // Compute the writes that three of the four old replicas had when they learned of the change. For
         // each origin, that is the third-highest sequence number.
@@ -81,159 +82,160 @@ fn a_fifth_node_joins_under_load_and_holds_what_a_majority_held() {
                 acknowledged.entry(partition).or_default().dots.insert(origin, numbers[1]);
             }
         }
-        assert!(covers(held, &acknowledged), "seed {seed}: reported too early");
-        assert!((1..=7).filter(|node| *node != 5).all(|node| !has_reported(&net, node)));
-        net.quiet_until("complete", A_MINUTE, |net| net.have_all(&[1, 2, 5, 6, 7]));
+        assert!(covers_all_vectors(held, &acknowledged), "seed {seed}: reported too early");
+        assert!((1..=7).filter(|node| *node != 5).all(|node| !has_reported_synced(&net, node)));
+        net.run_until("complete", ONE_MINUTE, |net| net.have_all_writes(&[1, 2, 5, 6, 7]));
     }
 }
 
 #[test]
-fn nothing_is_reported_before_a_majority_knows_of_the_change() {
-    let mut net = net_before_the_change(3);
+fn sync_is_not_reported_until_majority_knows_layout() {
+    let mut net = cluster_before_layout_change(3);
     net.write(1, 0, 10);
-    net.settle();
-    net.learn(5, &change());
-    let wait = |net: &mut Net, seconds: u32| {
+    net.deliver_all();
+    net.apply_layout(5, &layout_change());
+    let wait = |net: &mut TestCluster, seconds: u32| {
         for _ in 0..seconds * 10 {
-            net.settle();
-            net.advance(Duration::from_millis(100));
+            net.deliver_all();
+            net.advance_clock(Duration::from_millis(100));
         }
     };
     wait(&mut net, 20);
-    net.learn(1, &change());
-    net.learn(2, &change());
+    net.apply_layout(1, &layout_change());
+    net.apply_layout(2, &layout_change());
     wait(&mut net, 20);
-    assert!(!has_reported(&net, 5), "two of four are no majority");
-    net.learn(3, &change());
+    assert!(!has_reported_synced(&net, 5), "two of four are no majority");
+    net.apply_layout(3, &layout_change());
     wait(&mut net, 4);
-    assert!(!has_reported(&net, 5), "a connected replica is waited for");
+    assert!(!has_reported_synced(&net, 5), "a connected replica is waited for");
     wait(&mut net, 4);
-    assert!(has_reported(&net, 5), "but not for ever");
+    assert!(has_reported_synced(&net, 5), "but not for ever");
     wait(&mut net, 10);
-    assert!(net.nodes[&5].reports.len() > 1, "it is reported until the membership knows");
-    let before = net.nodes[&5].reports.len();
-    net.learn(5, &layout(2, &[&[1, 2, 5], &[6, 7]]));
+    assert!(net.nodes[&5].sync_reports.len() > 1, "it is reported until the membership knows");
+    let before = net.nodes[&5].sync_reports.len();
+    net.apply_layout(5, &layout(2, &[&[1, 2, 5], &[6, 7]]));
     wait(&mut net, 10);
-    assert_eq!(net.nodes[&5].reports.len(), before);
+    assert_eq!(net.nodes[&5].sync_reports.len(), before);
 }
 
 #[test]
-fn another_change_begins_anew() {
-    let mut net = net_before_the_change(3);
+fn new_layout_version_restarts_sync() {
+    let mut net = cluster_before_layout_change(3);
     for node in 1..=7 {
-        net.learn(node, &change());
+        net.apply_layout(node, &layout_change());
     }
-    net.quiet_until("synced", A_MINUTE, |net| has_reported(net, 5));
-    let again = layout(1, &[&[1, 2, 3, 4], &[6, 7]]).toward(layout(3, &[&[1, 5], &[6, 7]]));
+    net.run_until("synced", ONE_MINUTE, |net| has_reported_synced(net, 5));
+    let again = layout(1, &[&[1, 2, 3, 4], &[6, 7]]).with_next_layout(layout(3, &[&[1, 5], &[6, 7]]));
     for node in (1..=7).filter(|node| *node != 3) {
-        net.learn(node, &again);
+        net.apply_layout(node, &again);
     }
-    net.nodes.get_mut(&5).unwrap().reports.clear();
-    net.settle();
-    assert!(!has_reported(&net, 5), "a point given for another layout counts for nothing");
-    net.learn(3, &again);
-    net.quiet_until("synced", A_MINUTE, |net| has_reported(net, 5));
-    assert_eq!(net.nodes[&5].reports[0].0, 3);
+    net.nodes.get_mut(&5).unwrap().sync_reports.clear();
+    net.deliver_all();
+    assert!(!has_reported_synced(&net, 5), "a point given for another layout counts for nothing");
+    net.apply_layout(3, &again);
+    net.run_until("synced", ONE_MINUTE, |net| has_reported_synced(net, 5));
+    assert_eq!(net.nodes[&5].sync_reports[0].0, 3);
 }
 
 #[test]
-fn a_region_without_replicas_syncs_from_any_other() {
-    let mut net = Net::new(4, &[3, 2, 1], &ReplicationConfig::default());
+fn new_region_syncs_from_any_reachable_region() {
+    let mut net = TestCluster::new(4, &[3, 2, 1], &ReplicationConfig::default());
     let old: [&[u16]; 2] = [&[1, 2, 3], &[4, 5]];
     let next: [&[u16]; 3] = [&[1, 2, 3], &[4, 5], &[6]];
-    let change = layout(1, &old).toward(layout(2, &next));
+    let change = layout(1, &old).with_next_layout(layout(2, &next));
     for node in 1..=6 {
-        net.learn(node, &layout(1, &old));
+        net.apply_layout(node, &layout(1, &old));
     }
-    for (a, b) in net.pairs().into_iter().filter(|(a, b)| ![*a, *b].iter().any(|id| [4, 5].contains(id))) {
+    for (a, b) in net.node_pairs().into_iter().filter(|(a, b)| ![*a, *b].iter().any(|id| [4, 5].contains(id)))
+    {
         net.connect(a, b);
     }
     for number in 0..40 {
         net.write(1 + number % 3, number % 4, 30);
     }
-    net.settle();
+    net.deliver_all();
     let written = net.vectors(1);
     for node in 1..=6 {
-        net.learn(node, &change);
+        net.apply_layout(node, &change);
     }
     for _ in 0..100 {
-        net.settle();
-        net.advance(Duration::from_millis(100));
+        net.deliver_all();
+        net.advance_clock(Duration::from_millis(100));
     }
-    assert!(has_reported(&net, 6), "although r1 is cut off");
-    assert!(covers(&net.nodes[&6].reports[0].1, &written));
+    assert!(has_reported_synced(&net, 6), "although r1 is cut off");
+    assert!(covers_all_vectors(&net.nodes[&6].sync_reports[0].1, &written));
 }
 
 #[test]
-fn what_lies_beyond_a_hole_comes_by_transfer() {
-    let mut net = Net::new(5, &[4], &ReplicationConfig::default());
+fn entries_beyond_gap_are_synced_by_transfer() {
+    let mut net = TestCluster::new(5, &[4], &ReplicationConfig::default());
     for node in 1..=4 {
-        net.learn(node, &layout(1, &[&[1, 2, 3]]));
+        net.apply_layout(node, &layout(1, &[&[1, 2, 3]]));
     }
     // Node 3 fails permanently, and only the second of its two writes reaches other nodes.
     net.write(3, 0, 10);
     net.write(3, 0, 10);
-    let second = net.nodes[&3].log.entry(Partition(0), origin(3), 2);
+    let second = net.nodes[&3].engine.entry(Partition(0), origin(3), 2);
     for node in [1, 2] {
-        net.nodes.get_mut(&node).unwrap().log.insert(second.clone());
+        net.nodes.get_mut(&node).unwrap().engine.insert(second.clone());
     }
     for (a, b) in [(1, 2), (1, 4), (2, 4)] {
         net.connect(a, b);
     }
     for node in [1, 2, 4] {
-        net.learn(node, &layout(1, &[&[1, 2, 3]]).toward(layout(2, &[&[1, 2, 4]])));
+        net.apply_layout(node, &layout(1, &[&[1, 2, 3]]).with_next_layout(layout(2, &[&[1, 2, 4]])));
     }
     for _ in 0..300 {
-        net.settle();
-        net.advance(Duration::from_millis(100));
-        if net.nodes[&4].transferred.len() == 2 {
+        net.deliver_all();
+        net.advance_clock(Duration::from_millis(100));
+        if net.nodes[&4].received_transfers.len() == 2 {
             break;
         }
-        assert!(!has_reported(&net, 4), "the entry may have been acknowledged");
+        assert!(!has_reported_synced(&net, 4), "the entry may have been acknowledged");
     }
     for _ in 0..100 {
-        net.settle();
-        net.advance(Duration::from_millis(100));
+        net.deliver_all();
+        net.advance_clock(Duration::from_millis(100));
     }
-    assert!(has_reported(&net, 4));
-    assert_eq!(net.nodes[&4].transferred, [(1, Partition(0)), (2, Partition(0))]);
+    assert!(has_reported_synced(&net, 4));
+    assert_eq!(net.nodes[&4].received_transfers, [(1, Partition(0)), (2, Partition(0))]);
 }
 
 #[test]
-fn what_a_node_wrote_while_it_was_away_is_handed_over() {
-    let mut net = net_before_the_change(6);
+fn writes_of_partitioned_former_replica_are_handed_over() {
+    let mut net = cluster_before_layout_change(6);
     for peer in [1, 2, 3, 5, 6, 7] {
-        net.cut(4, peer);
+        net.disconnect(4, peer);
     }
     net.write(4, 0, 10);
     let others = [1, 2, 3, 5, 6, 7];
     for node in others {
-        net.learn(node, &change());
+        net.apply_layout(node, &layout_change());
     }
     for _ in 0..50 {
-        net.settle();
-        net.advance(Duration::from_millis(100));
+        net.deliver_all();
+        net.advance_clock(Duration::from_millis(100));
     }
-    assert!(has_reported(&net, 5));
+    assert!(has_reported_synced(&net, 5));
     let after = layout(2, &[&[1, 2, 5], &[6, 7]]);
     for node in 1..=7 {
-        net.learn(node, &after);
+        net.apply_layout(node, &after);
     }
-    assert!(!net.have_all(&[5]));
-    net.quiet_until("handed over", A_MINUTE, |net| net.have_all(&[1, 2, 5, 6, 7]));
-    net.settle();
+    assert!(!net.have_all_writes(&[5]));
+    net.run_until("handed over", ONE_MINUTE, |net| net.have_all_writes(&[1, 2, 5, 6, 7]));
+    net.deliver_all();
     // Once the handover is confirmed, the former replica stops sending version vectors.
     let mut rng: StdRng = sojourn_base::env::SeedableRng::seed_from_u64(1);
-    net.advance(Duration::from_secs(1));
-    net.settle();
+    net.advance_clock(Duration::from_secs(1));
+    net.deliver_all();
     let node = net.nodes.get_mut(&4).unwrap();
-    let effects = node.core.handle(Event::Tick, at_wall(net.now + A_MINUTE), &node.log, &mut rng);
+    let effects = node.core.handle(Event::Tick, clock_at(net.now + ONE_MINUTE), &node.engine, &mut rng);
     let vectors = |effect: &Effect| matches!(effect, Effect::Send { message: Message::Vectors { .. }, .. });
     assert!(!effects.iter().any(vectors), "{effects:?}");
 }
 
 #[test]
-fn a_point_is_reached_by_all_of_it() {
+fn sync_point_is_reached_only_when_all_origins_are_covered() {
     let vector = |seqs: [u64; 2]| -> VersionVector {
         let mut vector = VersionVector::default();
         for (replica, seq) in (1..).zip(seqs) {
@@ -243,40 +245,45 @@ fn a_point_is_reached_by_all_of_it() {
         vector
     };
     let point = vector([5, 3]);
-    let mut point =
-        Point { vector: point, reached: false, lacking: u64::MAX, since: Duration::ZERO, transfer: false };
-    point.advance(Partition(0), &Holding(vector([9, 2])), Duration::from_secs(1));
-    assert!(!point.reached && point.since == Duration::from_secs(1));
-    point.advance(Partition(0), &Holding(vector([99, 2])), Duration::from_secs(2));
-    assert!(point.since == Duration::from_secs(1), "more of something else is no progress");
-    point.advance(Partition(0), &Holding(vector([5, 3])), Duration::from_secs(3));
-    assert!(point.reached);
+    let mut point = SyncPoint {
+        vector: point,
+        is_reached: false,
+        missing_count: u64::MAX,
+        last_progress_at: Duration::ZERO,
+        is_transferring: false,
+    };
+    point.update_progress(Partition(0), &FixedVectorEngine(vector([9, 2])), Duration::from_secs(1));
+    assert!(!point.is_reached && point.last_progress_at == Duration::from_secs(1));
+    point.update_progress(Partition(0), &FixedVectorEngine(vector([99, 2])), Duration::from_secs(2));
+    assert!(point.last_progress_at == Duration::from_secs(1), "more of something else is no progress");
+    point.update_progress(Partition(0), &FixedVectorEngine(vector([5, 3])), Duration::from_secs(3));
+    assert!(point.is_reached);
 }
 
 #[test]
-fn a_majority_of_one_group_is_enough() {
+fn sync_needs_majority_of_a_single_group() {
     let group = |ids: &[u16]| ids.iter().copied().map(ReplicaId).collect::<Vec<_>>();
-    let reached = |ids: &[u16]| {
-        let point = |reached| Point {
+    let is_reached = |ids: &[u16]| {
+        let point = |is_reached| SyncPoint {
             vector: VersionVector::default(),
-            reached,
-            lacking: u64::MAX,
-            since: Duration::ZERO,
-            transfer: false,
+            is_reached,
+            missing_count: u64::MAX,
+            last_progress_at: Duration::ZERO,
+            is_transferring: false,
         };
-        let points = ids.iter().map(|id| (ReplicaId(*id), point(true))).collect();
-        let groups = vec![group(&[1, 2, 3]), group(&[4, 5])];
-        Syncing { groups, points, enough_since: None, done: false }
+        let sync_points = ids.iter().map(|id| (ReplicaId(*id), point(true))).collect();
+        let source_groups = vec![group(&[1, 2, 3]), group(&[4, 5])];
+        PartitionSync { source_groups, sync_points, majority_reached_at: None, is_synced: false }
     };
-    let synced = |ids: &[u16]| reached(ids).is_enough(ReplicaId(9));
+    let synced = |ids: &[u16]| is_reached(ids).has_reached_majority(ReplicaId(9));
     assert!(!synced(&[1]) && synced(&[1, 2]) && !synced(&[4]) && synced(&[4, 5]));
     assert!(!synced(&[1, 4]), "two of different groups");
-    assert!(reached(&[1]).is_enough(ReplicaId(2)), "it is one of them itself");
+    assert!(is_reached(&[1]).has_reached_majority(ReplicaId(2)), "it is one of them itself");
     let done = |connected, now| {
-        let mut syncing = reached(&[1, 2]);
-        syncing.enough_since = Some(Duration::ZERO);
+        let mut syncing = is_reached(&[1, 2]);
+        syncing.majority_reached_at = Some(Duration::ZERO);
         let is_connected = |peer| peer == ReplicaId(connected);
-        syncing.is_done(ReplicaId(9), is_connected, Duration::from_secs(5), Duration::from_secs(now))
+        syncing.check_synced(ReplicaId(9), is_connected, Duration::from_secs(5), Duration::from_secs(now))
     };
     assert!(done(1, 0) && !done(3, 4) && done(3, 5));
 }

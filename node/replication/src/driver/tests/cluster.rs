@@ -27,7 +27,7 @@ use tonic::transport::server::Connected;
 use tonic::transport::{Channel, Endpoint, Server, Uri};
 use tonic::{Request, Status};
 
-use super::memory::{Memory, PARTITIONS};
+use super::memory::{InMemoryReplica, PARTITION_COUNT};
 use crate::{ForwardHandler, Replica, ReplicaError, Replication, ReplicationConfig, SyncReports};
 
 pub(super) async fn eventually(what: &str, condition: impl Fn() -> bool) {
@@ -39,21 +39,21 @@ pub(super) async fn eventually(what: &str, condition: impl Fn() -> bool) {
     tokio::time::timeout(Duration::from_secs(20), poll).await.unwrap_or_else(|_| panic!("never: {what}"));
 }
 
-pub(super) struct TestNode<R = Memory> {
-    pub(super) memory: Arc<R>,
+pub(super) struct TestNode<R = InMemoryReplica> {
+    pub(super) replica: Arc<R>,
     pub(super) replication: Arc<Replication>,
-    server: CancellationToken,
-    _membership: watch::Sender<Arc<Membership>>,
+    server_shutdown: CancellationToken,
+    _membership_sender: watch::Sender<Arc<Membership>>,
 }
 
 impl<R> TestNode<R> {
     pub(super) fn stop(&self) {
-        self.server.cancel();
-        self.replication.shared.stopping.cancel();
+        self.server_shutdown.cancel();
+        self.replication.shared.shutdown_token.cancel();
     }
 }
 
-pub(super) struct Cluster<R = Memory> {
+pub(super) struct Cluster<R = InMemoryReplica> {
     pub(super) nodes: Vec<TestNode<R>>,
     membership: Arc<Membership>,
 }
@@ -81,9 +81,9 @@ impl<R: Replica> Cluster<R> {
         }
         let layout = Layout {
             version: 1,
-            partition_count: PARTITIONS,
+            partition_count: PARTITION_COUNT,
             replicas_per_region: 3,
-            partitions: vec![replicas; PARTITIONS as usize],
+            partitions: vec![replicas; PARTITION_COUNT as usize],
             next: None,
         };
         let membership = Arc::new(Membership {
@@ -96,12 +96,14 @@ impl<R: Replica> Cluster<R> {
             term: 1,
             keys: BTreeMap::new(),
         });
-        let nodes =
-            (1..).zip(listeners).map(|(id, listener)| node(id, listener, &membership, replica(id))).collect();
+        let nodes = (1..)
+            .zip(listeners)
+            .map(|(id, listener)| start_node(id, listener, &membership, replica(id)))
+            .collect();
         Self { nodes, membership }
     }
 
-    pub(super) async fn linked(&self) {
+    pub(super) async fn wait_until_linked(&self) {
         let linked = |node: &TestNode<R>| node.replication.peers().iter().all(|peer| peer.connected);
         eventually("all are linked", || self.nodes.iter().all(linked)).await;
     }
@@ -109,7 +111,7 @@ impl<R: Replica> Cluster<R> {
 
 impl Cluster {
     pub(super) async fn start(regions: &[&str]) -> Self {
-        Self::start_with(regions, Memory::new).await
+        Self::start_with(regions, InMemoryReplica::new).await
     }
 
     /// Restarts the node at `index` on the same address, with an empty replica.
@@ -123,15 +125,15 @@ impl Cluster {
                 Err(_) => tokio::time::sleep(Duration::from_millis(5)).await,
             }
         };
-        self.nodes[index] = node(id, listener, &self.membership, Memory::new(id));
+        self.nodes[index] = start_node(id, listener, &self.membership, InMemoryReplica::new(id));
     }
 }
 
-fn node<R: Replica>(
+fn start_node<R: Replica>(
     id: u16,
     listener: TcpListener,
     membership: &Arc<Membership>,
-    memory: Arc<R>,
+    replica: Arc<R>,
 ) -> TestNode<R> {
     let (sender, watch) = watch::channel(membership.clone());
     let config = ReplicationConfig {
@@ -140,36 +142,36 @@ fn node<R: Replica>(
         reconnect_ms_max: 100,
         ..ReplicationConfig::default()
     };
-    let channels = Arc::new(NamedChannels(format!("n{id}")));
+    let channels = Arc::new(PlaintextChannels(format!("n{id}")));
     let replication = Replication::start_with(
-        memory.clone(),
+        replica.clone(),
         watch,
         channels,
-        Arc::new(Unreported),
+        Arc::new(FailingSyncReports),
         config,
         Environment::real(),
     );
-    let server = CancellationToken::new();
+    let server_shutdown = CancellationToken::new();
     let members = membership.clone();
     let identify = move |mut request: Request<()>| {
-        let Caller(name) = request.extensions().get::<Caller>().cloned().unwrap();
+        let CallerName(name) = request.extensions().get::<CallerName>().cloned().unwrap();
         let region = members.nodes.values().find(|node| node.name == name).map(|node| node.region.clone());
         let region = region.ok_or_else(|| Status::unauthenticated(name.clone()))?;
         request.extensions_mut().insert(PeerIdentity::Node { name, region });
         Ok(request)
     };
-    let service = InterceptedService::new(replication.service(Arc::new(Lengths)), identify);
+    let service = InterceptedService::new(replication.service(Arc::new(IdLengthHandler)), identify);
     let incoming = futures::stream::unfold(listener, |listener| async move {
         let (mut stream, _) = listener.accept().await.ok()?;
         let mut name = vec![0; 2];
-        let named = stream.read_exact(&mut name).await;
-        let caller = Caller(String::from_utf8(name).unwrap());
-        Some((named.map(|_| Named { stream, caller }), listener))
+        let name_read = stream.read_exact(&mut name).await;
+        let caller = CallerName(String::from_utf8(name).unwrap());
+        Some((name_read.map(|_| IdentifiedStream { stream, caller }), listener))
     });
     let serving = Server::builder()
         .add_service(service)
-        .serve_with_incoming_shutdown(incoming.boxed(), server.clone().cancelled_owned());
-    let stopped = server.clone();
+        .serve_with_incoming_shutdown(incoming.boxed(), server_shutdown.clone().cancelled_owned());
+    let stopped = server_shutdown.clone();
     Environment::real().spawn.spawn(
         "test.server",
         Box::pin(async move {
@@ -180,30 +182,32 @@ fn node<R: Replica>(
             }
         }),
     );
-    TestNode { memory, replication, server, _membership: sender }
+    TestNode { replica, replication, server_shutdown, _membership_sender: sender }
 }
 
 /// A `SyncReports` stub that fails every report, because these tests never change the layout.
-struct Unreported;
+struct FailingSyncReports;
 
 #[async_trait::async_trait]
-impl SyncReports for Unreported {
+impl SyncReports for FailingSyncReports {
     async fn report_synced(&self, _: u64) -> Result<(), ReplicaError> {
         Err(ReplicaError("nothing was to be synced".into()))
     }
 }
 
 /// Opens plain TCP channels that first send this node's name, in place of a certificate.
-struct NamedChannels(String);
+struct PlaintextChannels(String);
 
-impl PeerChannels for NamedChannels {
+impl PeerChannels for PlaintextChannels {
     fn forget(&self, _: &str, _: &PeerExpectation) {}
 
     fn channel(&self, address: &str, _: PeerExpectation) -> Channel {
-        let (address, name) = (address.to_owned(), self.0.clone());
+        let address = address.to_owned();
+        let name = self.0.clone();
         let endpoint = Endpoint::from_static("http://peer.test");
         endpoint.connect_with_connector_lazy(tower::service_fn(move |_: Uri| {
-            let (address, name) = (address.clone(), name.clone());
+            let address = address.clone();
+            let name = name.clone();
             async move {
                 let mut stream = TcpStream::connect(address).await?;
                 stream.set_nodelay(true)?;
@@ -215,22 +219,22 @@ impl PeerChannels for NamedChannels {
 }
 
 #[derive(Clone)]
-struct Caller(String);
+struct CallerName(String);
 
-struct Named {
+struct IdentifiedStream {
     stream: TcpStream,
-    caller: Caller,
+    caller: CallerName,
 }
 
-impl Connected for Named {
-    type ConnectInfo = Caller;
+impl Connected for IdentifiedStream {
+    type ConnectInfo = CallerName;
 
-    fn connect_info(&self) -> Caller {
+    fn connect_info(&self) -> CallerName {
         self.caller.clone()
     }
 }
 
-impl AsyncRead for Named {
+impl AsyncRead for IdentifiedStream {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -240,7 +244,7 @@ impl AsyncRead for Named {
     }
 }
 
-impl AsyncWrite for Named {
+impl AsyncWrite for IdentifiedStream {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -259,16 +263,16 @@ impl AsyncWrite for Named {
 }
 
 /// A forward handler that responds to each touch request with the length of its session ID.
-struct Lengths;
+struct IdLengthHandler;
 
-impl ForwardHandler for Lengths {
+impl ForwardHandler for IdLengthHandler {
     fn answer(
         &self,
         calls: BoxStream<'static, Result<PipelineRequest, Status>>,
         opens_sealed_ids: bool,
     ) -> BoxStream<'static, Result<PipelineResponse, Status>> {
         assert!(opens_sealed_ids, "both sides have said so when the link was opened");
-        let answers = calls.map(|request| {
+        let responses = calls.map(|request| {
             let replies = request?.calls.into_iter().map(|call| {
                 let Some(Call::Touch(touch)) = call.call else { panic!("another kind of call") };
                 let expires_at_ms = touch.session_id.len() as u64;
@@ -277,6 +281,6 @@ impl ForwardHandler for Lengths {
             });
             Ok(PipelineResponse { replies: replies.collect() })
         });
-        answers.boxed()
+        responses.boxed()
     }
 }

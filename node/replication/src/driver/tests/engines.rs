@@ -7,64 +7,64 @@ use bytes::Bytes;
 use prost::Message as _;
 use sojourn_base::env::{Environment, Rng, SeedableRng, StdRng};
 use sojourn_model::command::{Changes, Command, Create, Update};
-use sojourn_model::session::codec::split;
+use sojourn_model::session::codec::split_fragment;
 use sojourn_model::session::{Key, Partition, ReplicaId, Value, ValueKind};
 use sojourn_proto::replication::v1::frame::Kind;
 use sojourn_storage::engine::{Committed, Engine, EngineConfig, ExecuteOptions, LogEntry};
 use sojourn_storage::store::SimDisk;
 
 use super::cluster::{Cluster, eventually};
-use super::memory::{PARTITIONS, key};
+use super::memory::{PARTITION_COUNT, key_in_partition};
 use crate::Consistency;
 use crate::batch::{BatchContext, Encoder};
-use crate::driver::sent::FRAMING_BYTES;
+use crate::driver::sent_bytes::FRAMING_BYTES;
 use crate::driver::wire;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-async fn cluster(regions: &[&str]) -> Cluster<Engine> {
+async fn start_engine_cluster(regions: &[&str]) -> Cluster<Engine> {
     let cluster = Cluster::start_with(regions, |id| {
-        let config = EngineConfig { partition_count: PARTITIONS, ..EngineConfig::default() };
+        let config = EngineConfig { partition_count: PARTITION_COUNT, ..EngineConfig::default() };
         let engine = Engine::open(Arc::new(SimDisk::new().open()), config, Environment::real()).unwrap();
         engine.set_replica(ReplicaId(id));
         engine.start();
         engine
     });
     let cluster = cluster.await;
-    cluster.linked().await;
-    let is_trusted = || cluster.nodes.iter().all(|node| node.memory.trusted_wall_ms().is_ok());
+    cluster.wait_until_linked().await;
+    let is_trusted = || cluster.nodes.iter().all(|node| node.replica.trusted_wall_ms().is_ok());
     eventually("all have compared their clocks", is_trusted).await;
     cluster
 }
 
-fn set(name: &str, bytes: Bytes) -> Changes {
+fn set_attribute(name: &str, bytes: Bytes) -> Changes {
     let value = Value { kind: ValueKind::Data, bytes };
     Changes { set_attributes: vec![(name.into(), value)], ..Changes::default() }
 }
 
-fn create() -> Command {
+fn create_command() -> Command {
     Command::Create(Create {
         namespace: "web".into(),
         idle_timeout_ms: 1_800_000,
         absolute_timeout_ms: 86_400_000,
-        changes: set("cart", Bytes::from_static(b"empty")),
+        changes: set_attribute("cart", Bytes::from_static(b"empty")),
     })
 }
 
-fn update(name: &str, bytes: Bytes) -> Command {
-    Command::Update(Update { changes: set(name, bytes), ..Update::default() })
+fn update_command(name: &str, bytes: Bytes) -> Command {
+    Command::Update(Update { changes: set_attribute(name, bytes), ..Update::default() })
 }
 
-async fn write(engine: &Engine, command: Command) -> Committed {
+async fn write_with_ack(engine: &Engine, command: Command) -> Committed {
     let options = ExecuteOptions { ack: true, ..ExecuteOptions::default() };
-    engine.execute(key(1), command, &options).await.unwrap()
+    engine.execute(key_in_partition(1), command, &options).await.unwrap()
 }
 
 #[tokio::test]
-async fn concurrent_writes_of_all_regions_meet() {
-    let cluster = cluster(&["eu", "eu", "us", "us", "ap"]).await;
+async fn concurrent_writes_from_all_regions_converge() {
+    let cluster = start_engine_cluster(&["eu", "eu", "us", "us", "ap"]).await;
     let partition = Partition(1);
-    let created = write(&cluster.nodes[0].memory, create()).await;
+    let created = write_with_ack(&cluster.nodes[0].replica, create_command()).await;
     let wait = |node: usize, dot| {
         cluster.nodes[node].replication.wait_acks(partition, dot, Consistency::All, TIMEOUT)
     };
@@ -73,16 +73,19 @@ async fn concurrent_writes_of_all_regions_meet() {
     let mut dots = Vec::new();
     for (index, field) in fields.iter().enumerate() {
         dots.push(
-            write(&cluster.nodes[index].memory, update(field, Bytes::from_static(b"value")))
-                .await
-                .dot
-                .unwrap(),
+            write_with_ack(
+                &cluster.nodes[index].replica,
+                update_command(field, Bytes::from_static(b"value")),
+            )
+            .await
+            .dot
+            .unwrap(),
         );
     }
     for (index, dot) in dots.into_iter().enumerate() {
         wait(index, dot).await.unwrap();
     }
-    let digests = || cluster.nodes.iter().map(|node| node.memory.digest(partition)).collect::<Vec<_>>();
+    let digests = || cluster.nodes.iter().map(|node| node.replica.digest(partition)).collect::<Vec<_>>();
     eventually("all hold the same", || digests().windows(2).all(|pair| pair[0] == pair[1])).await;
     assert_eq!(digests()[0].records, 1);
 }
@@ -90,18 +93,18 @@ async fn concurrent_writes_of_all_regions_meet() {
 /// Uses different sessions and random values, so that compression only removes what real traffic would
 /// repeat.
 #[tokio::test]
-async fn one_changed_field_stays_small() {
-    let cluster = cluster(&["eu"]).await;
-    let engine = &cluster.nodes[0].memory;
+async fn single_attribute_update_is_small_on_the_wire() {
+    let cluster = start_engine_cluster(&["eu"]).await;
+    let engine = &cluster.nodes[0].replica;
     let mut rng = StdRng::seed_from_u64(1);
     let keys: Vec<Key> = (0..102).map(|_| Key(rng.random())).collect();
     for key in &keys {
-        engine.execute(*key, create(), &ExecuteOptions::default()).await.unwrap();
+        engine.execute(*key, create_command(), &ExecuteOptions::default()).await.unwrap();
     }
-    let mut feed = engine.commits();
+    let mut feed = engine.subscribe_commits();
     for key in &keys {
         let value = rng.random::<[u8; 20]>();
-        let command = update("theme", Bytes::copy_from_slice(&value));
+        let command = update_command("theme", Bytes::copy_from_slice(&value));
         engine.execute(*key, command, &ExecuteOptions::default()).await.unwrap();
     }
     let mut entries: Vec<Arc<LogEntry>> = Vec::new();
@@ -109,10 +112,12 @@ async fn one_changed_field_stays_small() {
         entries.extend(feed.next().await);
     }
     let fragment_bytes = entries[1].fragment.len();
-    let entries: Vec<_> = (0..).zip(&entries).map(|(position, entry)| aged(entry, position)).collect();
-    let mut encoder = Encoder::new(BatchContext { sender: engine.origin(), partition_count: PARTITIONS });
+    let entries: Vec<_> =
+        (0..).zip(&entries).map(|(position, entry)| with_realistic_timestamps(entry, position)).collect();
+    let mut encoder =
+        Encoder::new(BatchContext { sender: engine.origin(), partition_count: PARTITION_COUNT });
     let mut wire_bytes = |entries: &[Arc<LogEntry>]| {
-        let batch = wire::frame(Kind::Batch(encoder.encode(entries, true, 512).into()));
+        let batch = wire::untraced_frame(Kind::Batch(encoder.encode(entries, true, 512).into()));
         batch.encoded_len() + FRAMING_BYTES as usize
     };
     let first = wire_bytes(&entries[..1]);
@@ -124,9 +129,9 @@ async fn one_changed_field_stays_small() {
 
 /// Returns a copy of `entry` with realistic timestamps. The session becomes up to a day older. The first
 /// writes are a second apart, and later ones milliseconds apart, as they would be within one batch.
-fn aged(entry: &LogEntry, position: u64) -> Arc<LogEntry> {
-    let (shape, mut own) = split(&entry.fragment, entry.seq).unwrap();
-    own.created -= (position * 7_919_993 % 86_400_000) << 16;
-    own.stamp += (position.min(2) * 1_009 + position * 2) << 16;
-    Arc::new(LogEntry { fragment: shape.fill(&own), ..entry.clone() })
+fn with_realistic_timestamps(entry: &LogEntry, position: u64) -> Arc<LogEntry> {
+    let (shape, mut fields) = split_fragment(&entry.fragment, entry.seq).unwrap();
+    fields.created_hlc -= (position * 7_919_993 % 86_400_000) << 16;
+    fields.timestamp_hlc += (position.min(2) * 1_009 + position * 2) << 16;
+    Arc::new(LogEntry { fragment: shape.fill(&fields), ..entry.clone() })
 }

@@ -7,68 +7,74 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use sojourn_model::session::{Dot, Key, Origin, Partition, ReplicaId, VersionVector};
-use sojourn_storage::engine::{ClockState, ClockVerdict, Covered, Gap, LogEntry, LogPage, LogRange};
+use sojourn_storage::engine::{ClockState, ClockVerdict, Gap, LogEntry, LogPage, LogRange, WriteCoverage};
 use tokio::sync::{broadcast, mpsc};
 
-use crate::core::{ClockBounds, Held};
-use crate::{AppliedBatch, Commits, FullState, KeysToAsk, NewEntries, Replica, ReplicaError};
+use crate::core::{ClockBounds, LocalState};
+use crate::{AppliedBatch, Commits, FullState, KeySubscription, NewEntries, Replica, ReplicaError};
 
-pub(super) const PARTITIONS: u32 = 4;
+pub(super) const PARTITION_COUNT: u32 = 4;
 
-pub(super) fn key(partition: u8) -> Key {
+pub(super) fn key_in_partition(partition: u8) -> Key {
     let mut key = [9; 16];
     key[0] = partition * 64;
     Key(key)
 }
 
 #[derive(Default)]
-struct Inner {
+struct ReplicaData {
     log: BTreeMap<(Partition, Origin), BTreeMap<u64, LogEntry>>,
-    base: BTreeMap<Partition, VersionVector>,
+    base_vectors: BTreeMap<Partition, VersionVector>,
     states: BTreeMap<Key, Bytes>,
 }
 
-pub(super) struct Memory {
-    pub(super) me: Origin,
-    inner: Mutex<Inner>,
+pub(super) struct InMemoryReplica {
+    pub(super) local_origin: Origin,
+    inner: Mutex<ReplicaData>,
     commits: broadcast::Sender<Arc<LogEntry>>,
-    partials: mpsc::UnboundedSender<Key>,
-    partial_keys: Mutex<Option<mpsc::UnboundedReceiver<Key>>>,
+    partial_key_sender: mpsc::UnboundedSender<Key>,
+    partial_key_receiver: Mutex<Option<mpsc::UnboundedReceiver<Key>>>,
 }
 
-impl Memory {
+impl InMemoryReplica {
     pub(super) fn new(replica: u16) -> Arc<Self> {
-        let (partials, partial_keys) = mpsc::unbounded_channel();
+        let (partial_key_sender, partial_keys) = mpsc::unbounded_channel();
         Arc::new(Self {
-            me: Origin { replica: ReplicaId(replica), incarnation: 1 },
+            local_origin: Origin { replica: ReplicaId(replica), incarnation: 1 },
             inner: Mutex::default(),
             commits: broadcast::Sender::new(1_000),
-            partials,
-            partial_keys: Mutex::new(Some(partial_keys)),
+            partial_key_sender,
+            partial_key_receiver: Mutex::new(Some(partial_keys)),
         })
     }
 
     pub(super) fn write(&self, key: Key, fragment: &'static [u8], ack: bool) -> (Partition, u64) {
-        let partition = key.partition(PARTITIONS);
+        let partition = key.partition(PARTITION_COUNT);
         let mut inner = self.inner.lock();
-        let seq = inner.vector(partition).get(&self.me) + 1;
-        let entry =
-            LogEntry { origin: self.me, seq, key, ack, fragment: Bytes::from_static(fragment), trace: None };
-        inner.log.entry((partition, self.me)).or_default().insert(seq, entry.clone());
+        let seq = inner.vector(partition).get(&self.local_origin) + 1;
+        let entry = LogEntry {
+            origin: self.local_origin,
+            seq,
+            key,
+            ack,
+            fragment: Bytes::from_static(fragment),
+            trace: None,
+        };
+        inner.log.entry((partition, self.local_origin)).or_default().insert(seq, entry.clone());
         let _ = self.commits.send(Arc::new(entry));
         (partition, seq)
     }
 
-    pub(super) fn entries(&self) -> usize {
+    pub(super) fn entry_count(&self) -> usize {
         self.inner.lock().log.values().map(BTreeMap::len).sum()
     }
 
     /// Deletes the log entries of `partition` but keeps its version vector, as log truncation does.
-    pub(super) fn truncate(&self, partition: Partition) {
+    pub(super) fn truncate_log(&self, partition: Partition) {
         let mut inner = self.inner.lock();
         let vector = inner.vector(partition);
-        inner.base.insert(partition, vector);
-        inner.log.retain(|(of, _), _| *of != partition);
+        inner.base_vectors.insert(partition, vector);
+        inner.log.retain(|(entry_partition, _), _| *entry_partition != partition);
     }
 
     pub(super) fn put_state(&self, key: Key, state: &[u8]) {
@@ -80,23 +86,23 @@ impl Memory {
     }
 
     pub(super) fn report_partial(&self, key: Key) {
-        self.partials.send(key).unwrap();
+        self.partial_key_sender.send(key).unwrap();
     }
 
-    pub(super) fn vector_of(&self, partition: Partition) -> VersionVector {
+    pub(super) fn version_vector(&self, partition: Partition) -> VersionVector {
         self.inner.lock().vector(partition)
     }
 }
 
-impl Inner {
+impl ReplicaData {
     fn vector(&self, partition: Partition) -> VersionVector {
-        let mut vector = self.base.get(&partition).cloned().unwrap_or_default();
-        for ((of, origin), entries) in &self.log {
+        let mut vector = self.base_vectors.get(&partition).cloned().unwrap_or_default();
+        for ((entry_partition, origin), entries) in &self.log {
             let mut seq = vector.get(origin);
-            while *of == partition && entries.contains_key(&(seq + 1)) {
+            while *entry_partition == partition && entries.contains_key(&(seq + 1)) {
                 seq += 1;
             }
-            if *of == partition && seq > 0 {
+            if *entry_partition == partition && seq > 0 {
                 vector.dots.insert(*origin, seq);
             }
         }
@@ -104,10 +110,10 @@ impl Inner {
     }
 }
 
-struct Feed(broadcast::Receiver<Arc<LogEntry>>);
+struct CommitSubscription(broadcast::Receiver<Arc<LogEntry>>);
 
 #[async_trait]
-impl Commits for Feed {
+impl Commits for CommitSubscription {
     async fn next(&mut self) -> NewEntries {
         match self.0.recv().await {
             Ok(entry) => NewEntries { entries: vec![entry], skipped: false },
@@ -119,10 +125,10 @@ impl Commits for Feed {
     async fn urgent(&mut self) {}
 }
 
-struct Partials(mpsc::UnboundedReceiver<Key>);
+struct PartialKeySubscription(mpsc::UnboundedReceiver<Key>);
 
 #[async_trait]
-impl KeysToAsk for Partials {
+impl KeySubscription for PartialKeySubscription {
     async fn next(&mut self) -> Vec<Key> {
         match self.0.recv().await {
             Some(key) => vec![key],
@@ -131,24 +137,24 @@ impl KeysToAsk for Partials {
     }
 }
 
-struct NoneIdle;
+struct EmptyKeySubscription;
 
 #[async_trait]
-impl KeysToAsk for NoneIdle {
+impl KeySubscription for EmptyKeySubscription {
     async fn next(&mut self) -> Vec<Key> {
         std::future::pending().await
     }
 }
 
-impl Held for Memory {
+impl LocalState for InMemoryReplica {
     fn vector(&self, partition: Partition) -> VersionVector {
-        self.vector_of(partition)
+        self.version_vector(partition)
     }
 
     fn seen(&self, partition: Partition) -> VersionVector {
-        let mut seen = self.vector_of(partition);
-        for ((of, origin), entries) in &self.inner.lock().log {
-            let last = entries.keys().next_back().filter(|_| *of == partition);
+        let mut seen = self.version_vector(partition);
+        for ((entry_partition, origin), entries) in &self.inner.lock().log {
+            let last = entries.keys().next_back().filter(|_| *entry_partition == partition);
             if let Some(last) = last.filter(|last| **last > seen.get(origin)) {
                 seen.dots.insert(*origin, *last);
             }
@@ -168,7 +174,7 @@ impl Held for Memory {
         0
     }
 
-    fn retired(&self, _: Partition) -> sojourn_model::session::Retired {
+    fn retired_origins(&self, _: Partition) -> sojourn_model::session::RetiredOrigins {
         Default::default()
     }
 
@@ -181,14 +187,14 @@ impl Held for Memory {
     }
 
     fn is_kept(&self, partition: Partition) -> bool {
-        !self.vector_of(partition).dots.is_empty()
+        !self.version_vector(partition).dots.is_empty()
     }
 }
 
 #[async_trait]
-impl Replica for Memory {
+impl Replica for InMemoryReplica {
     fn origin(&self) -> Origin {
-        self.me
+        self.local_origin
     }
 
     async fn persist(&self) -> Result<(), ReplicaError> {
@@ -200,8 +206,8 @@ impl Replica for Memory {
     fn release(&self, partitions: Vec<Partition>) {
         let mut inner = self.inner.lock();
         inner.log.retain(|(partition, _), _| !partitions.contains(partition));
-        inner.base.retain(|partition, _| !partitions.contains(partition));
-        inner.states.retain(|key, _| !partitions.contains(&key.partition(PARTITIONS)));
+        inner.base_vectors.retain(|partition, _| !partitions.contains(partition));
+        inner.states.retain(|key, _| !partitions.contains(&key.partition(PARTITION_COUNT)));
     }
 
     fn clock_bounds(&self) -> ClockBounds {
@@ -213,15 +219,15 @@ impl Replica for Memory {
     }
 
     fn commits(&self) -> Box<dyn Commits> {
-        Box::new(Feed(self.commits.subscribe()))
+        Box::new(CommitSubscription(self.commits.subscribe()))
     }
 
-    fn partial_keys(&self) -> Box<dyn KeysToAsk> {
-        Box::new(Partials(self.partial_keys.lock().take().unwrap()))
+    fn partial_keys(&self) -> Box<dyn KeySubscription> {
+        Box::new(PartialKeySubscription(self.partial_key_receiver.lock().take().unwrap()))
     }
 
-    fn idle_keys(&self) -> Box<dyn KeysToAsk> {
-        Box::new(NoneIdle)
+    fn idle_keys(&self) -> Box<dyn KeySubscription> {
+        Box::new(EmptyKeySubscription)
     }
 
     async fn head(&self, _: Key) -> Result<Option<Bytes>, ReplicaError> {
@@ -237,7 +243,7 @@ impl Replica for Memory {
     }
 
     fn seen_in_records(&self, partition: Partition) -> VersionVector {
-        self.vector_of(partition)
+        self.version_vector(partition)
     }
 
     async fn apply(&self, entries: Vec<LogEntry>) -> Result<AppliedBatch, ReplicaError> {
@@ -246,10 +252,10 @@ impl Replica for Memory {
         for entry in entries {
             applied
                 .present
-                .push((entry.key.partition(PARTITIONS), Dot { origin: entry.origin, seq: entry.seq }));
+                .push((entry.key.partition(PARTITION_COUNT), Dot { origin: entry.origin, seq: entry.seq }));
             applied.new.push(Arc::new(entry.clone()));
-            let place = (entry.key.partition(PARTITIONS), entry.origin);
-            inner.log.entry(place).or_default().insert(entry.seq, entry);
+            let log_key = (entry.key.partition(PARTITION_COUNT), entry.origin);
+            inner.log.entry(log_key).or_default().insert(entry.seq, entry);
         }
         Ok(applied)
     }
@@ -266,36 +272,37 @@ impl Replica for Memory {
         let inner = self.inner.lock();
         let mut page = LogPage::default();
         for &LogRange { partition, origin, after, until } in ranges {
-            if inner.base.get(&partition).is_some_and(|base| base.get(&origin) > after) {
+            if inner.base_vectors.get(&partition).is_some_and(|base| base.get(&origin) > after) {
                 page.truncated.push(partition);
                 continue;
             }
             let entries = inner.log.get(&(partition, origin)).into_iter();
-            page.entries
-                .extend(entries.flat_map(|all| all.range(after + 1..=until)).map(|(_, it)| it.clone()));
-            page.reached.insert((partition, origin), until);
+            page.entries.extend(
+                entries.flat_map(|by_seq| by_seq.range(after + 1..=until)).map(|(_, entry)| entry.clone()),
+            );
+            page.read_up_to.insert((partition, origin), until);
         }
         page
     }
 
-    fn set_current_until(&self, _: std::time::Duration) {}
+    fn set_serving_deadline(&self, _: std::time::Duration) {}
 
-    fn retire(&self, _: Partition, _: sojourn_model::session::Retired) {}
+    fn retire_origins(&self, _: Partition, _: sojourn_model::session::RetiredOrigins) {}
 
-    fn compare_with_remembered(&self, _: sojourn_storage::engine::DiskMark) {}
+    fn check_for_rollback(&self, _: sojourn_storage::engine::DiskWatermark) {}
 
-    fn throttle(&self, _: std::time::Duration) {}
+    fn throttle_writes(&self, _: std::time::Duration) {}
 
     async fn merge_states(
         &self,
         partition: Partition,
         states: Vec<(Key, Bytes)>,
-        covered: Covered,
+        covered: WriteCoverage,
     ) -> Result<(), ReplicaError> {
         let mut inner = self.inner.lock();
         inner.states.extend(states);
-        if let Covered::Partition { whole, .. } = covered {
-            inner.base.insert(partition, whole);
+        if let WriteCoverage::Partition { whole, .. } = covered {
+            inner.base_vectors.insert(partition, whole);
         }
         Ok(())
     }
@@ -307,21 +314,22 @@ impl Replica for Memory {
         items_max: usize,
     ) -> Result<Vec<(Key, Bytes)>, ReplicaError> {
         let inner = self.inner.lock();
-        let states = inner.states.iter().filter(|(key, _)| key.partition(PARTITIONS) == partition);
+        let states = inner.states.iter().filter(|(key, _)| key.partition(PARTITION_COUNT) == partition);
         let rest = states.filter(|(key, _)| Some(**key) > after);
         Ok(rest.take(items_max).map(|(key, state)| (*key, state.clone())).collect())
     }
 
-    fn records(&self, partition: Partition) -> u64 {
-        self.inner.lock().states.keys().filter(|key| key.partition(PARTITIONS) == partition).count() as u64
+    fn record_count(&self, partition: Partition) -> u64 {
+        self.inner.lock().states.keys().filter(|key| key.partition(PARTITION_COUNT) == partition).count()
+            as u64
     }
 
-    async fn record(&self, key: Key) -> Result<Option<Bytes>, ReplicaError> {
+    async fn encoded_record(&self, key: Key) -> Result<Option<Bytes>, ReplicaError> {
         Ok(self.state(key))
     }
 
     async fn read(&self, key: Key) -> Result<FullState, ReplicaError> {
-        let vector = self.vector_of(key.partition(PARTITIONS));
+        let vector = self.version_vector(key.partition(PARTITION_COUNT));
         Ok(FullState { state: self.state(key), seen: vector.clone(), vector, held_in_part: false })
     }
 }

@@ -3,9 +3,9 @@
 mod cache;
 mod login;
 mod records;
+mod session_limit;
 mod sessions;
-mod sessions_max;
 
-pub(super) use login::{Eviction, Listing, Login, check_device};
-pub(super) use records::{PolicyInForce, Records, Scope};
+pub(super) use login::{Eviction, Listing, PendingLogin, check_device};
+pub(super) use records::{DirectoryReader, EffectivePolicy, PrincipalScope};
 pub use sessions::{ListedSession, PrincipalName};

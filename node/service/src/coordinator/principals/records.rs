@@ -7,41 +7,41 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::RwLock;
 use sojourn_base::status::Failure;
-use sojourn_model::directory::period::Place;
+use sojourn_model::directory::period::PrincipalLocator;
 use sojourn_model::directory::{Policy, Principal};
-use sojourn_model::session::epoch::ends_any;
+use sojourn_model::session::epoch::ends_any_session;
 use sojourn_model::session::{DecodeError, DecodeLimits, Key, SecretHash, Session, SessionLimits};
 use sojourn_model::step::StepError;
 use sojourn_replication::Lookups;
 use sojourn_storage::engine::{Engine, EngineError, Record};
 
-use super::cache::Cache;
-use crate::coordinator::progress::Loaded;
+use super::cache::DecodedCache;
+use crate::coordinator::progress::LoadedRecords;
 use crate::coordinator::{Attempt, Wait};
 
 /// How long a request waits for other replicas to supply a record that this node's disk has lost.
-const FETCH_MAX: Duration = Duration::from_secs(1);
+const FETCH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The maximum number of namespaces with a cached policy. A full cache is cleared completely.
-const NAMESPACES_MAX: usize = 1_024;
+const CACHED_NAMESPACES_MAX: usize = 1_024;
 
 /// Reads principals and policies from the global partition, and caches their decoded form.
-pub(in crate::coordinator) struct Records {
+pub(in crate::coordinator) struct DirectoryReader {
     engine: Arc<Engine>,
     lookups: Arc<Lookups>,
-    secret: [u8; 32],
-    principals: Cache<Principal>,
+    key_secret: [u8; 32],
+    principal_cache: DecodedCache<Principal>,
     /// Principals that were decoded without their session lists.
-    logouts: Cache<Principal>,
-    policies: Cache<Policy>,
+    logout_cache: DecodedCache<Principal>,
+    policy_cache: DecodedCache<Policy>,
     /// The session limits that apply unless a namespace's policy overrides them.
-    limits: SessionLimits,
+    default_limits: SessionLimits,
     /// The effective policy of each namespace, cached because every request needs it.
-    namespaces: RwLock<BTreeMap<String, Arc<PolicyInForce>>>,
+    effective_policies: RwLock<BTreeMap<String, Arc<EffectivePolicy>>>,
 }
 
 /// A namespace's policy and the session limits that result from it, as of one revision of its record.
-pub(in crate::coordinator) struct PolicyInForce {
+pub(in crate::coordinator) struct EffectivePolicy {
     pub(in crate::coordinator) policy: Arc<Policy>,
     /// The node's session limits, with the policy applied.
     pub(in crate::coordinator) limits: Arc<SessionLimits>,
@@ -51,9 +51,9 @@ pub(in crate::coordinator) struct PolicyInForce {
 
 /// How much of a principal's data to load.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(in crate::coordinator) enum Scope {
+pub(in crate::coordinator) enum PrincipalScope {
     /// Everything, including the whole session list.
-    Whole,
+    Full,
     /// Only the records that revoke sessions. Most principals have none, which a Bloom filter shows without a
     /// disk read.
     Logouts,
@@ -62,56 +62,82 @@ pub(in crate::coordinator) enum Scope {
     Session(Key),
 }
 
-impl Records {
+impl DirectoryReader {
     pub(in crate::coordinator) fn new(
         engine: Arc<Engine>,
         lookups: Arc<Lookups>,
-        secret: [u8; 32],
-        limits: SessionLimits,
+        key_secret: [u8; 32],
+        default_limits: SessionLimits,
     ) -> Self {
-        let (principals, logouts, policies, namespaces) = Default::default();
-        Self { engine, lookups, secret, principals, logouts, policies, limits, namespaces }
+        let (principal_cache, logout_cache, policy_cache, effective_policies) = Default::default();
+        Self {
+            engine,
+            lookups,
+            key_secret,
+            principal_cache,
+            logout_cache,
+            policy_cache,
+            default_limits,
+            effective_policies,
+        }
     }
 
-    pub(in crate::coordinator) fn place<'a>(&'a self, namespace: &'a str, principal: &'a str) -> Place<'a> {
-        Place { secret: &self.secret, namespace, principal }
+    pub(in crate::coordinator) fn principal_locator<'a>(
+        &'a self,
+        namespace: &'a str,
+        principal: &'a str,
+    ) -> PrincipalLocator<'a> {
+        PrincipalLocator { secret: &self.key_secret, namespace, principal }
     }
 
     /// Returns the key of the record that stores a namespace's policy.
     pub(in crate::coordinator) fn policy_key(&self, namespace: &str) -> Key {
-        Policy::key(&self.secret, namespace)
+        Policy::key(&self.key_secret, namespace)
     }
 
     /// Returns a principal, merged from its records for all relevant periods, or `None` if it has no record
     /// within `scope`.
     pub(in crate::coordinator) fn principal(
         &self,
-        place: Place<'_>,
-        scope: Scope,
+        locator: PrincipalLocator<'_>,
+        scope: PrincipalScope,
         now_ms: u64,
-        loaded: &Loaded,
+        loaded: &LoadedRecords,
     ) -> Attempt<Option<Arc<Principal>>> {
         let filter = self.engine.global_filter();
-        let mut known = Vec::new();
-        for key in place.keys(now_ms).filter(|key| scope != Scope::Logouts || filter.may_end_sessions(key)) {
-            let state =
-                self.engine.try_state(key).map_or_else(|| loaded.copy_of_state(key, Wait::Directory), Ok);
+        let mut periods = Vec::new();
+        for key in locator
+            .record_keys(now_ms)
+            .filter(|key| scope != PrincipalScope::Logouts || filter.may_end_sessions(key))
+        {
+            let state = self
+                .engine
+                .try_read_state(key)
+                .map_or_else(|| loaded.saved_state(key, Wait::DirectoryRecord), Ok);
             let Some(state) = state? else { continue };
             // The filter has false positives, so check that the record really revokes a session.
-            if scope == Scope::Logouts && matches!(ends_any(&state, &DecodeLimits::default()), Ok(false)) {
+            if scope == PrincipalScope::Logouts
+                && matches!(ends_any_session(&state, &DecodeLimits::default()), Ok(false))
+            {
                 continue;
             }
-            known.push(match scope {
-                Scope::Whole => self.principals.get(key, &state, || Principal::read(&state, |_| true))?,
-                Scope::Logouts => self.logouts.get(key, &state, || Principal::read(&state, |_| false))?,
-                Scope::Session(own) => Arc::new(Principal::read(&state, |listed| {
-                    listed.key == own || listed.deadline_ms <= now_ms || listed.login_ms >= now_ms
-                })?),
+            periods.push(match scope {
+                PrincipalScope::Full => self
+                    .principal_cache
+                    .get_or_decode(key, &state, || Principal::decode_filtered(&state, |_| true))?,
+                PrincipalScope::Logouts => self
+                    .logout_cache
+                    .get_or_decode(key, &state, || Principal::decode_filtered(&state, |_| false))?,
+                PrincipalScope::Session(session_key) => {
+                    Arc::new(Principal::decode_filtered(&state, |listed| {
+                        listed.key == session_key || listed.deadline_ms <= now_ms || listed.login_ms >= now_ms
+                    })?)
+                }
             });
         }
-        Ok(match known.len() {
-            0 | 1 => known.pop(),
-            _ => Some(Arc::new(Principal::joined(known.iter().map(|principal| &**principal)))),
+        Ok(match periods.len() {
+            0 | 1 => periods.pop(),
+            _ => Some(Arc::new(Principal::merged(periods.iter().map(|principal| &**principal)))),
         })
     }
 
@@ -119,38 +145,42 @@ impl Records {
     pub(in crate::coordinator) fn policy(
         &self,
         namespace: &str,
-        loaded: &Loaded,
-    ) -> Attempt<Arc<PolicyInForce>> {
+        loaded: &LoadedRecords,
+    ) -> Attempt<Arc<EffectivePolicy>> {
         let filter = self.engine.global_filter();
-        let is_current = |known: &&Arc<PolicyInForce>| filter.revision(&known.key) == known.revision;
-        if let Some(known) = self.namespaces.read().get(namespace).filter(is_current) {
-            return Ok(Arc::clone(known));
+        let is_current = |cached: &&Arc<EffectivePolicy>| filter.revision(&cached.key) == cached.revision;
+        if let Some(cached) = self.effective_policies.read().get(namespace).filter(is_current) {
+            return Ok(Arc::clone(cached));
         }
         let key = self.policy_key(namespace);
         // Get the revision before reading the record, so that the next request notices a concurrent change.
         let revision = filter.revision(&key);
-        let Some(state) = self.engine.try_state(key) else {
+        let Some(state) = self.engine.try_read_state(key) else {
             // The request's copy may be older than the revision, so it is not cached.
-            return Ok(self.in_force(key, revision, loaded.copy_of_state(key, Wait::Directory)?)?);
+            return Ok(self.build_effective_policy(
+                key,
+                revision,
+                loaded.saved_state(key, Wait::DirectoryRecord)?,
+            )?);
         };
-        let in_force = self.in_force(key, revision, state)?;
-        let mut known = self.namespaces.write();
-        if known.len() >= NAMESPACES_MAX {
-            known.clear();
+        let effective = self.build_effective_policy(key, revision, state)?;
+        let mut cached = self.effective_policies.write();
+        if cached.len() >= CACHED_NAMESPACES_MAX {
+            cached.clear();
         }
-        known.insert(namespace.to_owned(), Arc::clone(&in_force));
-        Ok(in_force)
+        cached.insert(namespace.to_owned(), Arc::clone(&effective));
+        Ok(effective)
     }
 
-    fn in_force(
+    fn build_effective_policy(
         &self,
         key: Key,
         revision: u64,
         state: Option<Bytes>,
-    ) -> Result<Arc<PolicyInForce>, DecodeError> {
-        let policy = state.map_or_else(|| Ok(Arc::default()), |state| self.read_policy(key, &state))?;
-        let limits = policy.limits(&self.limits).into();
-        Ok(Arc::new(PolicyInForce { policy, limits, key, revision }))
+    ) -> Result<Arc<EffectivePolicy>, DecodeError> {
+        let policy = state.map_or_else(|| Ok(Arc::default()), |state| self.decode_policy(key, &state))?;
+        let limits = policy.effective_limits(&self.default_limits).into();
+        Ok(Arc::new(EffectivePolicy { policy, limits, key, revision }))
     }
 
     /// Reads a record from disk, or from another replica if the disk has lost it.
@@ -161,14 +191,17 @@ impl Records {
             // Without the record, this node cannot tell which sessions were revoked, so fetch it before
             // continuing.
             let is_still_lost = || async { is_lost(&self.engine.read(key).await) };
-            self.lookups.complete((key, SecretHash::FIRST), FETCH_MAX, is_still_lost).await;
+            self.lookups
+                .complete_partial_record((key, SecretHash::FIRST), FETCH_TIMEOUT, is_still_lost)
+                .await;
             read = self.engine.read(key).await;
         }
         Ok(read?)
     }
 
-    fn read_policy(&self, key: Key, state: &Bytes) -> Result<Arc<Policy>, DecodeError> {
-        let read = || Session::decode(state, &DecodeLimits::default()).map(|record| Policy::of(&record));
-        self.policies.get(key, state, read)
+    fn decode_policy(&self, key: Key, state: &Bytes) -> Result<Arc<Policy>, DecodeError> {
+        let read =
+            || Session::decode(state, &DecodeLimits::default()).map(|record| Policy::from_record(&record));
+        self.policy_cache.get_or_decode(key, state, read)
     }
 }

@@ -6,13 +6,15 @@ use bytes::Bytes;
 use sojourn_base::env::Rng;
 use sojourn_base::status::{Failure, Reason};
 use sojourn_model::command::Changes;
-use sojourn_model::directory::{Entry, Policy, Principal};
+use sojourn_model::directory::{Policy, Principal, SessionListEntry};
 use sojourn_model::session::{Key, SecretHash, Session, SessionView};
-use sojourn_replication::{Consistency, Doubt};
+use sojourn_replication::{Consistency, PossiblyStaleDenial};
 
-use crate::coordinator::checks::{check_namespace, check_principal, check_reason};
-use crate::coordinator::validity::{Purpose, check_record};
-use crate::coordinator::{Coordinator, Deadline, Receipt, ReceiptWait, Target, Terms, WriteOptions};
+use crate::coordinator::validation::{check_namespace, check_principal, check_reason};
+use crate::coordinator::validity::{AccessKind, check_record};
+use crate::coordinator::{
+    Coordinator, Deadline, Receipt, ReceiptWait, ResolvedWriteOptions, Target, WriteOptions,
+};
 
 /// Identifies a principal by its namespace and name.
 #[derive(Clone, Copy)]
@@ -52,35 +54,36 @@ impl Coordinator {
     /// The principal's record cannot be read.
     pub async fn list_sessions(
         &self,
-        of: PrincipalName<'_>,
+        name: PrincipalName<'_>,
         deadline: Deadline,
     ) -> Result<Vec<ListedSession>, Failure> {
-        of.check()?;
-        self.require_current().await?;
+        name.check()?;
+        self.require_caught_up().await?;
         let now_ms = self.engine.trusted_wall_ms()?;
-        let principal = self.load_principal(of.namespace, of.principal, now_ms).await?;
-        let policy = self.load_policy(of.namespace).await?;
+        let principal = self.load_principal(name.namespace, name.principal, now_ms).await?;
+        let policy = self.load_policy(name.namespace).await?;
         // Persist evictions before reporting them, or an omitted session could become valid again when a
         // newer one ends.
-        let ended = principal.settle(policy.sessions_max(), now_ms);
-        if !ended.change_sets.is_empty() {
-            self.settle(of.namespace, of.principal, ended).await;
+        let evictions = principal.evict_excess_sessions(policy.sessions_max(), now_ms);
+        if !evictions.change_sets.is_empty() {
+            self.persist_eviction(name.namespace, name.principal, evictions).await;
         }
         let mut sessions = Vec::new();
-        for entry in principal.newest_first(now_ms) {
-            sessions.extend(self.listed(of, &principal, &policy, entry, now_ms, deadline).await?);
+        for entry in principal.sessions_newest_first(now_ms) {
+            sessions
+                .extend(self.load_listed_session(name, &principal, &policy, entry, now_ms, deadline).await?);
         }
         Ok(sessions)
     }
 
     /// Adds the details from the session's record to a list entry. Returns `None` if the session is no longer
     /// valid or now belongs to another principal.
-    async fn listed(
+    async fn load_listed_session(
         &self,
-        of: PrincipalName<'_>,
+        name: PrincipalName<'_>,
         principal: &Principal,
         policy: &Policy,
-        entry: &Entry,
+        entry: &SessionListEntry,
         now_ms: u64,
         deadline: Deadline,
     ) -> Result<Option<ListedSession>, Failure> {
@@ -94,14 +97,21 @@ impl Coordinator {
             last_seen_ms: 0,
             level: 0,
         };
-        let wait = deadline.left_to_wait(&*self.env.clock);
+        let wait = deadline.wait_budget(&*self.env.clock);
         // If the record is unavailable, the session may still be valid, so list it without the details.
-        let Ok(state) = self.find(self.by_key(entry.key), wait).await else { return Ok(Some(listed)) };
+        let Ok(state) = self.fetch_session_state(self.target_for_key(entry.key), wait).await else {
+            return Ok(Some(listed));
+        };
         let Some(state) = state else { return Ok(None) };
         let mut view = SessionView::open(&state, &self.decode_limits)?;
-        let Ok(valid) = check_record(&mut view, Purpose::Inspect, policy, now_ms)? else { return Ok(None) };
-        let Some(auth) = valid.auth.filter(|auth| auth.principal == of.principal) else { return Ok(None) };
-        if principal.ended_since(&entry.key, &auth.epoch_seen, policy.sessions_max(), now_ms).is_some() {
+        let Ok(valid) = check_record(&mut view, AccessKind::Inspect, policy, now_ms)? else {
+            return Ok(None);
+        };
+        let Some(auth) = valid.auth.filter(|auth| auth.principal == name.principal) else { return Ok(None) };
+        if principal
+            .end_cause_for_epoch(&entry.key, &auth.epoch_seen, policy.sessions_max(), now_ms)
+            .is_some()
+        {
             return Ok(None);
         }
         (listed.created_at_ms, listed.last_seen_ms) = (view.created().wall_ms(), view.last_seen_ms());
@@ -114,9 +124,9 @@ impl Coordinator {
     /// # Errors
     /// This node is catching up, or the session, its policy or its principal cannot be read.
     pub async fn is_live_by_key(&self, key: Key, deadline: Deadline) -> Result<bool, Failure> {
-        self.require_current().await?;
-        let target = self.by_key(key);
-        match self.find(target, deadline.left_to_wait(&*self.env.clock)).await? {
+        self.require_caught_up().await?;
+        let target = self.target_for_key(key);
+        match self.fetch_session_state(target, deadline.wait_budget(&*self.env.clock)).await? {
             Some(state) => self.is_live(target, &state, self.engine.trusted_wall_ms()?).await,
             None => Ok(false),
         }
@@ -124,13 +134,17 @@ impl Coordinator {
 
     /// Returns a session's state, or `None` if it has no record. If this node does not serve the partition,
     /// merges the states of a local quorum.
-    pub(super) async fn find(&self, target: Target, wait: Duration) -> Result<Option<Bytes>, Failure> {
-        if self.router.is_here(target.partition) {
+    pub(super) async fn fetch_session_state(
+        &self,
+        target: Target,
+        wait: Duration,
+    ) -> Result<Option<Bytes>, Failure> {
+        if self.router.serves_partition(target.partition) {
             return Ok(self.engine.read(target.key).await?.map(|record| record.state));
         }
         let fetched = self.replicas.fetch(target.key, Consistency::LocalQuorum, wait).await;
-        let fetched =
-            fetched.map_err(|short| Failure::new(Reason::ReadConsistencyNotReached, short.to_string()))?;
+        let fetched = fetched
+            .map_err(|shortfall| Failure::new(Reason::ReadConsistencyNotReached, shortfall.to_string()))?;
         let states = fetched.iter().filter_map(|fetched| fetched.state.as_ref());
         Ok(Session::merged(states, &self.decode_limits)?.map(|session| session.encode()))
     }
@@ -139,52 +153,53 @@ impl Coordinator {
     ///
     /// # Errors
     /// The principal has no such session, or the write failed.
-    pub async fn end_session(
+    pub async fn revoke_principal_session(
         &self,
-        of: PrincipalName<'_>,
+        name: PrincipalName<'_>,
         key: Key,
         reason: &str,
         options: WriteOptions,
         wait: ReceiptWait,
         deadline: Deadline,
     ) -> Result<Receipt, Failure> {
-        of.check()?;
+        name.check()?;
         check_reason(reason)?;
         let now_ms = self.engine.trusted_wall_ms()?;
-        let mut principal = self.load_principal(of.namespace, of.principal, now_ms).await?;
+        let mut principal = self.load_principal(name.namespace, name.principal, now_ms).await?;
         // The login may have happened on another node and not have replicated yet.
-        if !principal.lists(&key, now_ms) {
-            self.find_login(of, &key, now_ms, deadline).await?;
+        if !principal.is_listed(&key, now_ms) {
+            self.look_up_login(name, &key, now_ms, deadline).await?;
             let now_ms = self.engine.trusted_wall_ms()?;
-            principal = self.load_principal(of.namespace, of.principal, now_ms).await?;
+            principal = self.load_principal(name.namespace, name.principal, now_ms).await?;
         }
-        let policy = self.load_policy(of.namespace).await?;
-        let changes = principal.end(&key, reason, policy.sessions_max(), now_ms);
-        self.end(of, changes, options, wait, deadline).await
+        let policy = self.load_policy(name.namespace).await?;
+        let changes = principal.end_session(&key, reason, policy.sessions_max(), now_ms);
+        self.commit_principal_revocation(name, changes, options, wait, deadline).await
     }
 
     /// Queries all other replicas for a login that is not yet in this node's copy of the session list.
     ///
     /// # Errors
     /// No replica lists the login, or the lookup could not be completed.
-    async fn find_login(
+    async fn look_up_login(
         &self,
-        of: PrincipalName<'_>,
+        name: PrincipalName<'_>,
         session: &Key,
         now_ms: u64,
         deadline: Deadline,
     ) -> Result<(), Failure> {
         self.engine.health()?;
-        let (record, _) = self.records.place(of.namespace, of.principal).current(now_ms);
+        let (record, _) =
+            self.directory.principal_locator(name.namespace, name.principal).current_record(now_ms);
         let is_unlisted = || async {
             let trusted_ms = self.engine.trusted_wall_ms().ok()?;
-            let principal = self.load_principal(of.namespace, of.principal, trusted_ms).await.ok()?;
-            (!principal.lists(session, now_ms)).then(Doubt::default)
+            let principal = self.load_principal(name.namespace, name.principal, trusted_ms).await.ok()?;
+            (!principal.is_listed(session, now_ms)).then(PossiblyStaleDenial::default)
         };
         // All logins share one record. Include the session key in the lookup ID, so that each login gets its
         // own lookup.
         let login = (record, SecretHash(session.0));
-        Ok(self.lookups.ask(login, deadline.left_to_wait(&*self.env.clock), is_unlisted).await?)
+        Ok(self.lookups.verify_denial(login, deadline.wait_budget(&*self.env.clock), is_unlisted).await?)
     }
 
     /// Performs a global logout: permanently revokes all of a principal's sessions, except `exempt_session`
@@ -192,37 +207,47 @@ impl Coordinator {
     ///
     /// # Errors
     /// The write failed.
-    pub async fn end_all_sessions(
+    pub async fn revoke_all_sessions(
         &self,
-        of: PrincipalName<'_>,
-        kept: Option<Key>,
+        name: PrincipalName<'_>,
+        exempt_session: Option<Key>,
         options: WriteOptions,
         wait: ReceiptWait,
         deadline: Deadline,
     ) -> Result<Receipt, Failure> {
-        of.check()?;
-        let logout = self.env.rng.with(|rng| rng.random());
+        name.check()?;
+        let logout_id = self.env.rng.with(|rng| rng.random());
         let now_ms = self.engine.trusted_wall_ms()?;
         // A global logout does not depend on the session list, so continue even if the list cannot be read.
-        let principal = self.load_principal(of.namespace, of.principal, now_ms).await.unwrap_or_default();
-        let changes = principal.log_out_everywhere(logout, kept.as_ref());
-        self.end(of, changes, options, wait, deadline).await
+        let principal = self.load_principal(name.namespace, name.principal, now_ms).await.unwrap_or_default();
+        let changes = principal.log_out_everywhere(logout_id, exempt_session.as_ref());
+        self.commit_principal_revocation(name, changes, options, wait, deadline).await
     }
 
     /// Writes a revocation to a principal's record, and waits for its receipt.
-    async fn end(
+    async fn commit_principal_revocation(
         &self,
-        of: PrincipalName<'_>,
+        name: PrincipalName<'_>,
         changes: Changes,
         options: WriteOptions,
         wait: ReceiptWait,
         deadline: Deadline,
     ) -> Result<Receipt, Failure> {
-        let awaited = self.awaited(wait, self.global())?;
-        let options = self.write_options(of.namespace, options).await?;
-        let terms = Terms { options, receipt: true, ..Terms::default() };
-        let committed = self.change_principal(of.namespace, of.principal, changes, terms, deadline).await?;
-        Ok(self.receipt_of(self.global(), &committed.applied(), &awaited, deadline).await)
+        let awaited_regions = self.resolve_awaited_regions(wait, self.global_partition())?;
+        let options = self.resolve_write_options(name.namespace, options).await?;
+        let resolved_options =
+            ResolvedWriteOptions { options, needs_receipt: true, ..ResolvedWriteOptions::default() };
+        let committed = self
+            .update_principal(name.namespace, name.principal, changes, resolved_options, deadline)
+            .await?;
+        Ok(self
+            .wait_for_receipt(
+                self.global_partition(),
+                &committed.receipt_vector(),
+                &awaited_regions,
+                deadline,
+            )
+            .await)
     }
 }
 
@@ -234,5 +259,34 @@ impl PrincipalName<'_> {
     pub fn check(self) -> Result<(), Failure> {
         check_namespace(self.namespace)?;
         check_principal(self.principal)
+    }
+}
+
+impl Coordinator {
+    #[deprecated(note = "renamed to `revoke_principal_session`")]
+    #[doc(hidden)]
+    pub async fn end_session(
+        &self,
+        name: PrincipalName<'_>,
+        key: Key,
+        reason: &str,
+        options: WriteOptions,
+        wait: ReceiptWait,
+        deadline: Deadline,
+    ) -> Result<Receipt, Failure> {
+        self.revoke_principal_session(name, key, reason, options, wait, deadline).await
+    }
+
+    #[deprecated(note = "renamed to `revoke_all_sessions`")]
+    #[doc(hidden)]
+    pub async fn end_all_sessions(
+        &self,
+        name: PrincipalName<'_>,
+        exempt_session: Option<Key>,
+        options: WriteOptions,
+        wait: ReceiptWait,
+        deadline: Deadline,
+    ) -> Result<Receipt, Failure> {
+        self.revoke_all_sessions(name, exempt_session, options, wait, deadline).await
     }
 }

@@ -6,28 +6,31 @@ use sojourn_proto::session::v1 as pb;
 use sojourn_proto::session::v1::pipeline_reply::Reply;
 use sojourn_replication::RegionCoverage;
 
-use crate::coordinator::{LiveSession, Outcome, ReadAnswer, Receipt, RegionStaleness, Revoked, Written};
+use crate::coordinator::{
+    LiveSession, Outcome, ReadResult, Receipt, RegionStaleness, RevokeResult, WriteResult,
+};
 use crate::service::Response;
 
 /// Converts another node's reply into a response, or into the error that the node returned.
-pub fn response(reply: Reply) -> Result<Response, Failure> {
+pub fn decode_response(reply: Reply) -> Result<Response, Failure> {
     let (outcome, key, replica_id, session_id) = match reply {
         Reply::Get(read) => {
             let staleness =
                 |pb::RegionStaleness { region, staleness_ms }| RegionStaleness { region, staleness_ms };
-            let key = key_of(read.session.as_ref());
-            let answer = ReadAnswer {
-                session: session(read.session.unwrap_or_default()),
+            let key = session_key(read.session.as_ref());
+            let result = ReadResult {
+                session: decode_session(read.session.unwrap_or_default()),
                 causal_token: read.causal_token,
                 id_replaced: read.id_replaced,
                 staleness: read.revocations_staleness.into_iter().map(staleness).collect(),
                 answered_at_ms: read.answered_at_ms,
             };
-            (Outcome::Read(answer), key, read.replica_id, String::new())
+            (Outcome::Read(result), key, read.replica_id, String::new())
         }
         Reply::Create(pb::CreateResponse { session_id, session: created, causal_token, replica_id }) => {
-            let key = key_of(created.as_ref());
-            let written = Written { session: created.map(session), causal_token, ..Written::default() };
+            let key = session_key(created.as_ref());
+            let written =
+                WriteResult { session: created.map(decode_session), causal_token, ..WriteResult::default() };
             (Outcome::Created(written), key, replica_id, session_id)
         }
         Reply::Update(pb::UpdateResponse {
@@ -36,18 +39,23 @@ pub fn response(reply: Reply) -> Result<Response, Failure> {
             replica_id,
             expires_after_ms,
         }) => {
-            let key = key_of(updated.as_ref());
-            let written =
-                Written { session: updated.map(session), causal_token, expires_at_ms: 0, expires_after_ms };
+            let key = session_key(updated.as_ref());
+            let written = WriteResult {
+                session: updated.map(decode_session),
+                causal_token,
+                expires_at_ms: 0,
+                expires_after_ms,
+            };
             (Outcome::Updated(written), key, replica_id, String::new())
         }
         Reply::Touch(pb::TouchResponse { expires_at_ms, causal_token, replica_id, expires_after_ms }) => {
-            let written = Written { session: None, causal_token, expires_at_ms, expires_after_ms };
-            (Outcome::Touched(written), key_of(None), replica_id, String::new())
+            let written = WriteResult { session: None, causal_token, expires_at_ms, expires_after_ms };
+            (Outcome::Touched(written), session_key(None), replica_id, String::new())
         }
         Reply::Rotate(pb::RotateResponse { session_id, session: rotated, causal_token, replica_id }) => {
-            let key = key_of(rotated.as_ref());
-            let written = Written { session: rotated.map(session), causal_token, ..Written::default() };
+            let key = session_key(rotated.as_ref());
+            let written =
+                WriteResult { session: rotated.map(decode_session), causal_token, ..WriteResult::default() };
             (Outcome::Rotated(written), key, replica_id, session_id)
         }
         Reply::Revoke(pb::RevokeResponse {
@@ -57,10 +65,13 @@ pub fn response(reply: Reply) -> Result<Response, Failure> {
             replica_id,
             receipt: applied,
         }) => {
-            let revoked = Revoked { revoked_at_ms, reason, causal_token, receipt: receipt(applied) };
-            (Outcome::Revoked(revoked), key_of(None), replica_id, String::new())
+            let revoked =
+                RevokeResult { revoked_at_ms, reason, causal_token, receipt: decode_receipt(applied) };
+            (Outcome::Revoked(revoked), session_key(None), replica_id, String::new())
         }
-        Reply::Receipt(reply) => (Outcome::Receipt(receipt(reply.receipt)), key_of(None), 0, String::new()),
+        Reply::Receipt(reply) => {
+            (Outcome::Receipt(decode_receipt(reply.receipt)), session_key(None), 0, String::new())
+        }
         Reply::Error(error) => return Err(error.into()),
         // A batch is forwarded as single reads.
         Reply::BatchGet(_) => return Err(Failure::new(Reason::Internal, "unexpected response type")),
@@ -69,12 +80,13 @@ pub fn response(reply: Reply) -> Result<Response, Failure> {
 }
 
 /// Returns the key of the session in a reply, or all zeros if the reply has no session.
-fn key_of(session: Option<&pb::Session>) -> Key {
+fn session_key(session: Option<&pb::Session>) -> Key {
     Key(session.and_then(|session| session.feed_key[..].try_into().ok()).unwrap_or_default())
 }
 
-fn session(session: pb::Session) -> LiveSession {
-    let attributes = session.attributes.into_iter().filter_map(|(name, held)| Some((name, value(held)?)));
+fn decode_session(session: pb::Session) -> LiveSession {
+    let attributes =
+        session.attributes.into_iter().filter_map(|(name, encoded)| Some((name, decode_value(encoded)?)));
     LiveSession {
         namespace: session.namespace,
         created_at_ms: session.created_at_ms,
@@ -84,14 +96,14 @@ fn session(session: pb::Session) -> LiveSession {
         expires_at_ms: session.expires_at_ms,
         rotated_at_ms: session.rotated_at_ms,
         id: None,
-        auth: session.auth.map(auth),
+        auth: session.auth.map(decode_auth),
         attributes: attributes.collect(),
         counters: session.counters.into_iter().collect(),
         sets: session.sets.into_iter().map(|(name, set)| (name, set.members)).collect(),
     }
 }
 
-fn value(value: pb::Value) -> Option<Value> {
+fn decode_value(value: pb::Value) -> Option<Value> {
     Some(match value.kind? {
         pb::value::Kind::Data(bytes) => Value { kind: ValueKind::Data, bytes },
         pb::value::Kind::Text(text) => Value { kind: ValueKind::Text, bytes: text.into() },
@@ -99,7 +111,7 @@ fn value(value: pb::Value) -> Option<Value> {
     })
 }
 
-fn auth(auth: pb::AuthBlock) -> AuthBlock {
+fn decode_auth(auth: pb::AuthBlock) -> AuthBlock {
     AuthBlock {
         principal: auth.principal.into(),
         level: auth.level,
@@ -111,7 +123,7 @@ fn auth(auth: pb::AuthBlock) -> AuthBlock {
     }
 }
 
-fn receipt(receipt: Option<pb::Receipt>) -> Receipt {
+fn decode_receipt(receipt: Option<pb::Receipt>) -> Receipt {
     let pb::Receipt { regions, token } = receipt.unwrap_or_default();
     let regions = regions.into_iter().map(|region| {
         let coverage = RegionCoverage {

@@ -11,20 +11,20 @@ use sojourn_storage::engine::Durability;
 use crate::coordinator::{Operation, ReadOptions, ReceiptWait, WriteOptions};
 
 /// Encodes an operation as the request that a gRPC client would send.
-pub fn call(namespace: &str, session_id: &str, operation: &Operation) -> Call {
+pub fn encode_request(namespace: &str, session_id: &str, operation: &Operation) -> Call {
     let namespace = namespace.to_owned();
     let session_id = session_id.to_owned();
     match operation {
         Operation::Read(options) => {
-            Call::Get(pb::GetRequest { namespace, session_id, options: Some(read_options(options)) })
+            Call::Get(pb::GetRequest { namespace, session_id, options: Some(encode_read_options(options)) })
         }
         Operation::Create(create) => Call::Create(pb::CreateRequest {
             namespace,
             adopted_session_id: session_id,
             idle_timeout_ms: create.idle_timeout_ms,
             absolute_timeout_ms: create.absolute_timeout_ms,
-            changes: Some(changes(&create.changes.changes, &create.changes.device)),
-            options: Some(write_options(&create.options)),
+            changes: Some(encode_changes(&create.changes.changes, &create.changes.device)),
+            options: Some(encode_write_options(&create.options)),
             clamp_timeouts: create.clamp_timeouts,
             open_ended: create.open_ended,
         }),
@@ -32,15 +32,15 @@ pub fn call(namespace: &str, session_id: &str, operation: &Operation) -> Call {
             let update = request.update();
             let expected = update.expected.iter().map(|expected| pb::Expectation {
                 name: expected.name.to_string(),
-                value: expected.value.as_ref().map(value),
+                value: expected.value.as_ref().map(encode_value),
             });
             Call::Update(pb::UpdateRequest {
                 namespace,
                 session_id,
-                changes: Some(changes(&update.changes, &request.device)),
+                changes: Some(encode_changes(&update.changes, &request.device)),
                 touch: update.touch,
                 return_session: request.return_session,
-                options: Some(write_options(&request.options)),
+                options: Some(encode_write_options(&request.options)),
                 expected_here: expected.collect(),
                 idle_timeout_ms: update.idle_timeout_ms,
                 exact_deadline: update.exact_deadline,
@@ -49,39 +49,39 @@ pub fn call(namespace: &str, session_id: &str, operation: &Operation) -> Call {
         Operation::Touch(touch) => Call::Touch(pb::TouchRequest {
             namespace,
             session_id,
-            options: Some(write_options(&touch.options)),
+            options: Some(encode_write_options(&touch.options)),
             idle_timeout_ms: touch.idle_timeout_ms,
             exact_deadline: touch.exact_deadline,
         }),
         Operation::Rotate(rotate) => Call::Rotate(pb::RotateRequest {
             namespace,
             session_id,
-            changes: Some(changes(&rotate.changes.changes, &rotate.changes.device)),
+            changes: Some(encode_changes(&rotate.changes.changes, &rotate.changes.device)),
             grace_ms: rotate.grace_ms.map(|grace_ms| u32::try_from(grace_ms).unwrap_or(u32::MAX)),
             touch: rotate.touch,
             return_session: rotate.return_session,
-            options: Some(write_options(&rotate.options)),
-            end_if_replaced: rotate.end_if_replaced,
+            options: Some(encode_write_options(&rotate.options)),
+            end_if_replaced: rotate.revoke_if_replaced,
         }),
         Operation::Revoke(revoke) => Call::Revoke(pb::RevokeRequest {
             namespace,
             session_id,
             reason: revoke.reason.clone(),
-            options: Some(write_options(&revoke.options)),
-            wait: Some(receipt_wait(&revoke.wait)),
+            options: Some(encode_write_options(&revoke.options)),
+            wait: Some(encode_receipt_wait(&revoke.wait)),
         }),
         Operation::Receipt(query) => Call::Receipt(pb::ReceiptRequest {
             namespace,
             session_id,
             token: query.token.clone(),
-            wait: Some(receipt_wait(&query.wait)),
+            wait: Some(encode_receipt_wait(&query.wait)),
         }),
     }
 }
 
-fn read_options(options: &ReadOptions) -> pb::ReadOptions {
+fn encode_read_options(options: &ReadOptions) -> pb::ReadOptions {
     pb::ReadOptions {
-        consistency: consistency(options.consistency).into(),
+        consistency: encode_consistency(options.consistency).into(),
         causal_token: options.causal_token.clone(),
         revocations_staleness_ms_max: options.revocations_staleness_ms_max,
         report_revocations_staleness: options.report_revocations_staleness,
@@ -92,21 +92,21 @@ fn read_options(options: &ReadOptions) -> pb::ReadOptions {
     }
 }
 
-fn write_options(options: &WriteOptions) -> pb::WriteOptions {
+fn encode_write_options(options: &WriteOptions) -> pb::WriteOptions {
     let durability = match options.durability {
         None => pb::Durability::Unspecified,
         Some(Durability::Buffered) => pb::Durability::Buffered,
         Some(Durability::Synced) => pb::Durability::Synced,
     };
     pb::WriteOptions {
-        consistency: consistency(options.consistency).into(),
+        consistency: encode_consistency(options.consistency).into(),
         durability: durability.into(),
         idempotency_key: options.idempotency_key.clone(),
         causal_token: options.causal_token.clone(),
     }
 }
 
-fn consistency(level: Option<Consistency>) -> pb::Consistency {
+fn encode_consistency(level: Option<Consistency>) -> pb::Consistency {
     match level {
         None => pb::Consistency::Unspecified,
         Some(Consistency::LocalOne) => pb::Consistency::LocalOne,
@@ -116,11 +116,11 @@ fn consistency(level: Option<Consistency>) -> pb::Consistency {
     }
 }
 
-fn receipt_wait(wait: &ReceiptWait) -> pb::ReceiptWait {
+fn encode_receipt_wait(wait: &ReceiptWait) -> pb::ReceiptWait {
     pb::ReceiptWait { all: wait.all, regions: wait.regions.clone() }
 }
 
-fn changes(changes: &Changes, device: &str) -> pb::Changes {
+fn encode_changes(changes: &Changes, device: &str) -> pb::Changes {
     let sets = changes.change_sets.iter().map(|set| pb::SetChange {
         name: set.name.to_string(),
         add: set.add.clone(),
@@ -130,17 +130,17 @@ fn changes(changes: &Changes, device: &str) -> pb::Changes {
         set_attributes: changes
             .set_attributes
             .iter()
-            .map(|(name, held)| (name.to_string(), value(held)))
+            .map(|(name, attribute)| (name.to_string(), encode_value(attribute)))
             .collect(),
-        remove_attributes: strings(&changes.remove_attributes),
+        remove_attributes: names_to_strings(&changes.remove_attributes),
         add_counters: changes.add_counters.iter().map(|(name, amount)| (name.to_string(), *amount)).collect(),
         change_sets: sets.collect(),
-        set_auth: changes.set_auth.as_ref().map(auth),
+        set_auth: changes.set_auth.as_ref().map(encode_auth),
         device: device.to_owned(),
     }
 }
 
-fn value(value: &Value) -> pb::Value {
+fn encode_value(value: &Value) -> pb::Value {
     let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
     let kind = match value.kind {
         ValueKind::Data => pb::value::Kind::Data(value.bytes.clone()),
@@ -150,17 +150,17 @@ fn value(value: &Value) -> pb::Value {
     pb::Value { kind: Some(kind) }
 }
 
-fn auth(auth: &AuthBlock) -> pb::AuthBlock {
+fn encode_auth(auth: &AuthBlock) -> pb::AuthBlock {
     pb::AuthBlock {
         principal: auth.principal.to_string(),
         level: auth.level,
-        methods: strings(&auth.methods),
+        methods: names_to_strings(&auth.methods),
         auth_time_ms: auth.auth_time_ms,
-        roles: strings(&auth.roles),
+        roles: names_to_strings(&auth.roles),
         csrf_secret: auth.csrf_secret.clone(),
     }
 }
 
-fn strings(names: &[Name]) -> Vec<String> {
+fn names_to_strings(names: &[Name]) -> Vec<String> {
     names.iter().map(Name::to_string).collect()
 }

@@ -2,7 +2,7 @@
 
 pub mod decode;
 pub mod encode;
-mod sealed_ids;
+mod id_cipher;
 
 use std::collections::VecDeque;
 
@@ -13,9 +13,9 @@ use sojourn_model::session::ReplicaId;
 use sojourn_proto::session::v1::pipeline_reply::Reply;
 use tracing::Instrument;
 
-pub(crate) use sealed_ids::IdSeal;
+pub(crate) use id_cipher::IdCipher;
 
-use super::{Origin, Response, Service};
+use super::{RequestSource, Response, Service};
 use crate::coordinator::{Deadline, Operation};
 
 impl Service {
@@ -29,44 +29,45 @@ impl Service {
         session_id: &str,
         operation: &Operation,
         mut replicas: Vec<ReplicaId>,
-        origin: Origin,
+        origin: RequestSource,
         deadline: Deadline,
     ) -> Result<Response, Failure> {
-        if origin == Origin::Peer {
+        if origin == RequestSource::Peer {
             let message =
                 "this replica is catching up, or the request was forwarded using a different layout version";
             return Err(Failure::new(Reason::NoReplica, message));
         }
-        let pass_on = |replica| {
-            let mut call = encode::call(namespace, session_id, operation);
-            let wait = deadline.left_to_wait(&*self.coordinator.env.clock);
-            if self.replication.opens_sealed_ids(replica) {
-                self.id_seal.seal_call(&mut call);
+        let send_to = |replica| {
+            let mut request = encode::encode_request(namespace, session_id, operation);
+            let wait = deadline.wait_budget(&*self.coordinator.env.clock);
+            if self.replication.supports_encrypted_ids(replica) {
+                self.id_cipher.encrypt_request(&mut request);
             }
-            let passed = self.replication.forward(replica, call, wait);
-            async move { (replica, passed.instrument(traces::part("forward")).await) }
+            let pending = self.replication.forward(replica, request, wait);
+            async move { (replica, pending.instrument(traces::child_span("forward")).await) }
         };
-        let mut refused = None;
+        let mut rejection = None;
         // Try replicas with overdue responses last. The sort is stable, so it otherwise keeps the order of
         // preference.
         replicas.sort_by_cached_key(|replica| self.replication.is_suspect(*replica));
         let mut replicas = VecDeque::from(replicas);
-        let mut asked = FuturesUnordered::new();
+        let mut in_flight = FuturesUnordered::new();
         loop {
             let next = match is_idempotent(operation) {
                 true => replicas.pop_front(),
-                false => self.take_responsive(&mut replicas).await,
+                false => self.pop_responsive_replica(&mut replicas).await,
             };
-            asked.extend(next.map(pass_on));
-            let patience =
-                next.filter(|_| is_idempotent(operation)).map(|replica| self.replication.patience(replica));
+            in_flight.extend(next.map(send_to));
+            let hedge_delay = next
+                .filter(|_| is_idempotent(operation))
+                .map(|replica| self.replication.suspicion_timeout(replica));
             let (replica, outcome) = tokio::select! {
-                answered = asked.next() => match answered {
-                    Some(answered) => answered,
+                completed = in_flight.next() => match completed {
+                    Some(completed) => completed,
                     None => break,
                 },
-                () = tokio::time::sleep(patience.unwrap_or_default()), if patience.is_some() => {
-                    next.into_iter().for_each(|replica| self.replication.suspect(replica));
+                () = tokio::time::sleep(hedge_delay.unwrap_or_default()), if hedge_delay.is_some() => {
+                    next.into_iter().for_each(|replica| self.replication.mark_suspect(replica));
                     continue;
                 }
             };
@@ -74,11 +75,11 @@ impl Service {
                 // The replica has a different layout or is not ready. It has changed nothing, so trying the
                 // next one is safe.
                 Ok(Reply::Error(error)) if error.reason == Reason::NoReplica.as_str() => {
-                    refused = Some(Failure::from(error));
+                    rejection = Some(Failure::from(error));
                 }
                 Ok(mut reply) => {
-                    self.id_seal.open_reply(&mut reply);
-                    return decode::response(reply);
+                    self.id_cipher.decrypt_reply(&mut reply);
+                    return decode::decode_response(reply);
                 }
                 Err(error) if error.is_unsent() || is_idempotent(operation) => {
                     sojourn_base::debug!(%replica, %error, "cannot forward a request");
@@ -91,17 +92,17 @@ impl Service {
                 }
             }
         }
-        let unreached = || Failure::new(Reason::NoReplica, "no replica of the session is reachable");
-        Err(refused.unwrap_or_else(unreached))
+        let no_replica = || Failure::new(Reason::NoReplica, "no replica of the session is reachable");
+        Err(rejection.unwrap_or_else(no_replica))
     }
 
     /// Removes and returns the first responsive replica. If none is responsive, they may all just be slow, so
     /// returns the first one.
-    async fn take_responsive(&self, replicas: &mut VecDeque<ReplicaId>) -> Option<ReplicaId> {
+    async fn pop_responsive_replica(&self, replicas: &mut VecDeque<ReplicaId>) -> Option<ReplicaId> {
         if replicas.len() > 1 {
-            for (at, replica) in replicas.iter().enumerate() {
+            for (index, replica) in replicas.iter().enumerate() {
                 if self.replication.is_responsive(*replica).await {
-                    return replicas.remove(at);
+                    return replicas.remove(index);
                 }
             }
         }

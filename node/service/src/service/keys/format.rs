@@ -10,50 +10,50 @@ use std::time::Duration;
 use sojourn_base::status::{Failure, Reason};
 use sojourn_model::session::Key;
 
-use super::Keys;
+use super::KeyService;
 use crate::coordinator::Deadline;
 
 const MARKER_NAMESPACE: &str = "sojourn";
-const SWITCH_RETRY: Duration = Duration::from_millis(200);
+const SWITCH_RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
-pub(super) fn marker(key_secret: &[u8; 32]) -> Key {
+pub(super) fn marker_key(key_secret: &[u8; 32]) -> Key {
     Key::global(key_secret, "feature", &["generations"])
 }
 
-impl Keys {
-    pub(super) fn has_generations(&self) -> bool {
-        self.has_generations.load(Ordering::Relaxed)
+impl KeyService {
+    pub(super) fn generations_enabled(&self) -> bool {
+        self.generations_enabled.load(Ordering::Relaxed)
     }
 
     /// Checks for the marker record, and returns whether the cluster has switched to format 6.
-    pub(super) async fn load_format(&self) -> bool {
-        if !self.has_generations()
-            && matches!(self.coordinator.engine.read(self.format_marker).await, Ok(Some(_)))
+    pub(super) async fn refresh_generations_enabled(&self) -> bool {
+        if !self.generations_enabled()
+            && matches!(self.coordinator.engine.read(self.format_marker_key).await, Ok(Some(_)))
         {
             self.replication.require_generations();
-            self.has_generations.store(true, Ordering::Relaxed);
+            self.generations_enabled.store(true, Ordering::Relaxed);
         }
-        self.has_generations()
+        self.generations_enabled()
     }
 
     /// Switches the cluster to format 6 if every member supports it. Returns whether generations may be
     /// written.
-    pub(super) async fn enable_generations(&self, deadline: Deadline) -> Result<bool, Failure> {
-        if self.load_format().await || !self.replication.all_support_generations() {
-            return Ok(self.has_generations());
+    pub(super) async fn try_enable_generations(&self, deadline: Deadline) -> Result<bool, Failure> {
+        if self.refresh_generations_enabled().await || !self.replication.all_support_generations() {
+            return Ok(self.generations_enabled());
         }
-        self.coordinator.put_marker(self.format_marker, MARKER_NAMESPACE, deadline).await?;
-        Ok(self.load_format().await)
+        self.coordinator.put_marker(self.format_marker_key, MARKER_NAMESPACE, deadline).await?;
+        Ok(self.refresh_generations_enabled().await)
     }
 
     /// Retries until the cluster has switched to format 6.
     ///
     /// Switching only at the first write would leave a region that is unreachable at that moment on the old
     /// format, and its deletes would lose to the other regions' generations.
-    pub async fn switch_format(&self) {
-        let enable = |deadline| self.enable_generations(deadline);
-        while !matches!(self.coordinator.admitted(None, enable).await, Ok(true)) {
-            tokio::time::sleep(SWITCH_RETRY).await;
+    pub async fn upgrade_data_format(&self) {
+        let enable = |deadline| self.try_enable_generations(deadline);
+        while !matches!(self.coordinator.run_admitted(None, enable).await, Ok(true)) {
+            tokio::time::sleep(SWITCH_RETRY_INTERVAL).await;
         }
     }
 
@@ -63,7 +63,7 @@ impl Keys {
         &self,
         deadline: Deadline,
     ) -> Result<std::sync::Arc<sojourn_model::session::SessionLimits>, Failure> {
-        if self.enable_generations(deadline).await? {
+        if self.try_enable_generations(deadline).await? {
             return Ok(self.record_limits.clone());
         }
         let message =

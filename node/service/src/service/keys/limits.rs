@@ -41,38 +41,38 @@ impl Default for KeyLimits {
 }
 
 impl KeyLimits {
-    pub(super) fn of(policy: &KeyPolicy) -> Self {
-        let usual = SessionLimits::default();
+    pub(super) fn from_policy(policy: &KeyPolicy) -> Self {
+        let defaults = SessionLimits::default();
         let limits = policy.limits();
         let settings = policy.settings();
-        let size = |limit: usize, usual: usize, setting: Option<u64>, for_keys: usize| {
-            if limit < usual || setting.is_some() { limit } else { limit.max(for_keys) }
+        let size_limit = |limit: usize, defaults: usize, setting: Option<u64>, key_default: usize| {
+            if limit < defaults || setting.is_some() { limit } else { limit.max(key_default) }
         };
-        let time = |limit_ms: u64, setting: Option<u64>| {
+        let time_limit = |limit_ms: u64, setting: Option<u64>| {
             (limit_ms < RETENTION_MS || setting.is_some()).then_some(limit_ms)
         };
         Self {
-            value_bytes_max: size(
+            value_bytes_max: size_limit(
                 limits.value_bytes_max,
-                usual.value_bytes_max,
+                defaults.value_bytes_max,
                 settings.value_bytes_max,
                 KEY_BYTES_MAX,
             ),
-            key_bytes_max: size(
+            key_bytes_max: size_limit(
                 limits.session_bytes_max,
-                usual.session_bytes_max,
+                defaults.session_bytes_max,
                 settings.session_bytes_max,
                 KEY_BYTES_MAX,
             ),
-            fields_max: size(
+            fields_max: size_limit(
                 limits.attributes_max,
-                usual.attributes_max,
+                defaults.attributes_max,
                 settings.attributes_max,
                 FIELDS_MAX,
             ),
-            members_max: size(limits.set_members_max, usual.set_members_max, None, MEMBERS_MAX),
-            ttl_ms_max: time(limits.idle_timeout_ms_max, settings.idle_timeout_ms),
-            absolute_timeout_ms: time(limits.absolute_timeout_ms_max, settings.absolute_timeout_ms)
+            members_max: size_limit(limits.set_members_max, defaults.set_members_max, None, MEMBERS_MAX),
+            ttl_ms_max: time_limit(limits.idle_timeout_ms_max, settings.idle_timeout_ms),
+            absolute_timeout_ms: time_limit(limits.absolute_timeout_ms_max, settings.absolute_timeout_ms)
                 .unwrap_or(OPEN_ENDED_MS),
         }
     }
@@ -81,7 +81,7 @@ impl KeyLimits {
 /// Returns the limits that the engine enforces on a key's record. The front end has already checked
 /// [`KeyLimits`], so these are looser: they leave space for metadata and for the markers of removed fields,
 /// but keep the record decodable.
-pub(super) fn of_records() -> SessionLimits {
+pub(super) fn engine_record_limits() -> SessionLimits {
     let bytes_max = KEY_BYTES_MAX * 7 / 4;
     SessionLimits {
         attributes_max: 24_576,

@@ -14,38 +14,38 @@ use sojourn_model::session::Key;
 use tokio::sync::Notify;
 
 /// How long a lock lasts unless its transaction renews it.
-pub(super) const LOCK_TIME: Duration = Duration::from_secs(2);
-const SHARDS: usize = 64;
+pub(super) const LOCK_TTL: Duration = Duration::from_secs(2);
+const SHARD_COUNT: usize = 64;
 
-pub(super) struct Locks {
-    shards: Vec<Shard>,
+pub(super) struct LockTable {
+    shards: Vec<LockShard>,
     clock: Arc<dyn Clock>,
 }
 
 #[derive(Default)]
-struct Shard {
-    holders: Mutex<BTreeMap<Key, Holder>>,
+struct LockShard {
+    holders: Mutex<BTreeMap<Key, LockHolder>>,
     released: Notify,
 }
 
 #[derive(Clone, Copy)]
-struct Holder {
-    transaction: u64,
-    until: Duration,
+struct LockHolder {
+    transaction_id: u64,
+    expires_at: Duration,
 }
 
-impl Locks {
+impl LockTable {
     pub(super) fn new(clock: Arc<dyn Clock>) -> Self {
-        Self { shards: (0..SHARDS).map(|_| Shard::default()).collect(), clock }
+        Self { shards: (0..SHARD_COUNT).map(|_| LockShard::default()).collect(), clock }
     }
 
-    fn shard(&self, key: Key) -> &Shard {
+    fn shard(&self, key: Key) -> &LockShard {
         // The first two bytes of a key select its partition, so shard by the third.
-        &self.shards[usize::from(key.0[2]) % SHARDS]
+        &self.shards[usize::from(key.0[2]) % SHARD_COUNT]
     }
 
     /// Runs `write` while no one else can lock or write the key. Returns `None` if the key is locked.
-    pub(super) fn if_unlocked<T>(&self, key: Key, write: impl FnOnce() -> T) -> Option<T> {
+    pub(super) fn run_if_unlocked<T>(&self, key: Key, write: impl FnOnce() -> T) -> Option<T> {
         let holders = self.shard(key).holders.lock();
         (!holders.contains_key(&key)).then(write)
     }
@@ -54,14 +54,16 @@ impl Locks {
     ///
     /// # Errors
     /// Another transaction holds the lock. The error is the time until that lock expires.
-    pub(super) fn try_acquire(&self, key: Key, transaction: u64) -> Result<bool, Duration> {
+    pub(super) fn try_acquire(&self, key: Key, transaction_id: u64) -> Result<bool, Duration> {
         let now = self.clock.monotonic();
         let mut holders = self.shard(key).holders.lock();
         match holders.get(&key).copied().filter(|_| !sojourn_model::injected_bug!(KeyLockIsIgnored)) {
-            Some(other) if other.transaction != transaction && now < other.until => Err(other.until - now),
-            before => {
-                holders.insert(key, Holder { transaction, until: now + LOCK_TIME });
-                Ok(before.is_some_and(|before| before.transaction == transaction))
+            Some(other) if other.transaction_id != transaction_id && now < other.expires_at => {
+                Err(other.expires_at - now)
+            }
+            previous => {
+                holders.insert(key, LockHolder { transaction_id, expires_at: now + LOCK_TTL });
+                Ok(previous.is_some_and(|previous| previous.transaction_id == transaction_id))
             }
         }
     }
@@ -70,9 +72,9 @@ impl Locks {
         loop {
             // Subscribe before trying, so that a release between the attempt and the wait is not missed.
             let released = self.shard(key).released.notified();
-            let Err(left) = self.try_acquire(key, transaction) else { return };
+            let Err(remaining) = self.try_acquire(key, transaction) else { return };
             // Retry whether the lock was released or has expired.
-            let _ = tokio::time::timeout(left, released).await;
+            let _ = tokio::time::timeout(remaining, released).await;
         }
     }
 
@@ -80,7 +82,7 @@ impl Locks {
         for key in keys {
             let shard = self.shard(*key);
             let mut holders = shard.holders.lock();
-            if holders.get(key).is_some_and(|holder| holder.transaction == transaction) {
+            if holders.get(key).is_some_and(|holder| holder.transaction_id == transaction) {
                 holders.remove(key);
                 shard.released.notify_waiters();
             }
@@ -91,20 +93,20 @@ impl Locks {
     pub(super) fn remove_expired(&self) {
         let now = self.clock.monotonic();
         for shard in &self.shards {
-            shard.holders.lock().retain(|_, holder| now < holder.until);
+            shard.holders.lock().retain(|_, holder| now < holder.expires_at);
         }
     }
 }
 
 /// Releases locks when dropped, so that an error or a timeout does not leave them held until they expire.
-pub(super) struct Release<'a> {
-    pub(super) locks: &'a Locks,
+pub(super) struct LockGuard<'a> {
+    pub(super) locks: &'a LockTable,
     pub(super) keys: &'a [Key],
-    pub(super) transaction: u64,
+    pub(super) transaction_id: u64,
 }
 
-impl Drop for Release<'_> {
+impl Drop for LockGuard<'_> {
     fn drop(&mut self) {
-        self.locks.release(self.keys, self.transaction);
+        self.locks.release(self.keys, self.transaction_id);
     }
 }

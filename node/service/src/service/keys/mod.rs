@@ -14,18 +14,18 @@
 //! | `scan`, `statistics`, `maintenance` | Operations on whole databases. |
 
 mod attempt;
-mod census;
 mod format;
 mod legacy;
 mod limits;
 mod locks;
+mod maintenance;
 mod name;
 mod owner;
 mod record;
 mod route;
 mod scan;
+mod statistics;
 mod transaction;
-mod upkeep;
 mod wire;
 mod write;
 
@@ -39,81 +39,84 @@ use sojourn_replication::Replication;
 use tokio::sync::Semaphore;
 
 pub use attempt::{Batch, Wait};
-pub use census::KeyCount;
 pub(crate) use limits::KeyLimits;
-pub use record::{Context, KEY, LiveKey, MEMBERS, Opened, SET, VALUE};
-pub(crate) use scan::Scanned;
-pub use transaction::Decision;
-pub use write::Unacknowledged;
+pub use record::{
+    KEY_NAME_ATTRIBUTE, KeyContext, KeyView, LiveKey, MEMBER_ORDER_ATTRIBUTE, SET_FIELD, VALUE_ATTRIBUTE,
+};
+pub(crate) use scan::ScanResult;
+pub use statistics::KeyCount;
+pub use transaction::HandlerOutcome;
+pub use write::UnacknowledgedWrites;
 
-use self::locks::Locks;
+use self::locks::LockTable;
 use super::target::IdSecrets;
-use super::{IdSeal, Permit};
+use super::{IdCipher, Permit};
 use crate::access::{Access, Caller, Role};
 use crate::coordinator::{Coordinator, Deadline, ReceiptWait, WriteOptions};
 
-pub use crate::coordinator::{KeyStatus, Stop};
-pub use sojourn_storage::engine::PREFETCH_CALLS;
+pub use crate::coordinator::{AttemptError, KeyStatus};
+pub use sojourn_storage::engine::PREFETCH_BATCH_SIZE;
 
 /// Describes how a Redis request accesses its keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KeyAccess {
     /// Whether the request may write. Writes are committed by the partition's owner.
-    pub writes: bool,
+    pub may_write: bool,
     /// Whether a key that is unknown in this region is looked up in the other regions. Set for read commands.
-    pub looks_up: bool,
+    pub needs_lookup: bool,
     /// Whether to lock the keys before running the request, because it is expensive or should not be
     /// repeated.
-    pub locks_first: bool,
+    pub needs_locks: bool,
 }
 
 /// The dependencies from which a [`KeyService`] is built.
-pub(super) struct KeysParts {
+pub(super) struct KeyServiceParts {
     pub(super) coordinator: Arc<Coordinator>,
     pub(super) replication: Arc<Replication>,
     pub(super) access: Arc<Access>,
     /// The secret from which [`Key::global`] derives the keys of records in the global partition.
     pub(super) key_secret: [u8; 32],
     pub(super) id_secrets: IdSecrets,
-    pub(super) id_seal: IdSeal,
+    pub(super) id_cipher: IdCipher,
 }
 
 /// Serves Redis keys to this node's clients, and runs other nodes' operations on the partitions that this
 /// node owns.
-pub struct Keys {
+pub struct KeyService {
     coordinator: Arc<Coordinator>,
     replication: Arc<Replication>,
     access: Arc<Access>,
     id_secrets: IdSecrets,
-    id_seal: IdSeal,
-    locks: Locks,
+    id_cipher: IdCipher,
+    locks: LockTable,
     /// The key of the record that marks the cluster's switch to data format 6.
-    format_marker: Key,
-    has_generations: AtomicBool,
+    format_marker_key: Key,
+    generations_enabled: AtomicBool,
     record_limits: Arc<SessionLimits>,
     /// The memory budget that large transactions share for their records. One permit is one byte.
-    record_memory: Semaphore,
+    record_memory_budget: Semaphore,
 }
 
-impl Keys {
-    pub(super) fn new(parts: KeysParts) -> Arc<Self> {
+impl KeyService {
+    pub(super) fn new(parts: KeyServiceParts) -> Arc<Self> {
         let keys = Arc::new(Self {
-            id_seal: parts.id_seal,
-            locks: Locks::new(parts.coordinator.env.clock.clone()),
+            id_cipher: parts.id_cipher,
+            locks: LockTable::new(parts.coordinator.env.clock.clone()),
             coordinator: parts.coordinator,
             replication: parts.replication,
             access: parts.access,
             id_secrets: parts.id_secrets,
-            format_marker: format::marker(&parts.key_secret),
-            has_generations: AtomicBool::new(false),
-            record_limits: Arc::new(limits::of_records()),
-            record_memory: Semaphore::new(transaction::RECORD_BYTES_MAX),
+            format_marker_key: format::marker_key(&parts.key_secret),
+            generations_enabled: AtomicBool::new(false),
+            record_limits: Arc::new(limits::engine_record_limits()),
+            record_memory_budget: Semaphore::new(transaction::RECORD_BYTES_MAX),
         });
         keys.replication.set_key_handler(&keys);
-        keys.start_upkeep();
+        keys.spawn_maintenance();
         keys
     }
 
+    /// Returns the node's access control.
     pub fn access(&self) -> &Arc<Access> {
         &self.access
     }
@@ -123,25 +126,27 @@ impl Keys {
         self.access.caller(None)
     }
 
+    /// Returns the node's request counters.
     pub fn counters(&self) -> &Arc<Counters> {
         &self.coordinator.counters
     }
 
+    /// Returns the node's replication driver.
     pub fn replication(&self) -> &Arc<Replication> {
         &self.replication
     }
 
     /// Returns an error if this node is not ready to serve requests.
     pub fn check_ready(&self) -> Result<(), Failure> {
-        self.coordinator.refuse_if_unready()
+        self.coordinator.check_ready()
     }
 
     /// Returns the record key for a Redis key name, derived with the current ID secret.
-    pub fn locate(&self, namespace: &str, name: &[u8]) -> Key {
+    pub fn record_key(&self, namespace: &str, name: &[u8]) -> Key {
         let secret = &self.id_secrets.current;
         // Most key names are their own session ID. Avoid `first_id` for these, because its UTF-8 validation
         // slows down `GET`.
-        match name::is_own_id(name) {
+        match name::is_usable_as_session_id(name) {
             true => Key::derive_from_bytes(secret, namespace, name),
             false => Key::derive(secret, namespace, &name::first_id(name)),
         }
@@ -149,27 +154,27 @@ impl Keys {
 
     /// Removes all keys of the permit's namespace in all regions, by performing a namespace logout.
     pub async fn flush(&self, permit: &Permit<'_>) -> Result<(), Failure> {
-        permit.require(Role::Admin)?;
-        let entry = permit.caller().begin("EndNamespace", permit.namespace())?;
-        let end = |deadline| {
+        permit.require_role(Role::Admin)?;
+        let entry = permit.caller().begin_audit("EndNamespace", permit.namespace())?;
+        let revoke = |deadline| {
             let options = WriteOptions::default();
-            self.coordinator.end_namespace(permit.namespace(), options, ReceiptWait::default(), deadline)
+            self.coordinator.revoke_namespace(permit.namespace(), options, ReceiptWait::default(), deadline)
         };
-        let ended = self.coordinator.admitted(None, end).await;
-        permit.caller().ended(entry, ended.as_ref().err().map(|failure| failure.reason().as_str()));
-        match ended {
+        let result = self.coordinator.run_admitted(None, revoke).await;
+        permit.caller().finish_audit(entry, result.as_ref().err().map(|failure| failure.reason().as_str()));
+        match result {
             // The flush was applied and continues to replicate. Redis clients have no concept of partial
             // success.
             Err(failure) if failure.reason() == Reason::ConsistencyNotReached => Ok(()),
-            ended => ended.map(drop),
+            result => result.map(drop),
         }
     }
 
-    fn deadline(&self) -> Deadline {
+    fn default_deadline(&self) -> Deadline {
         Deadline::after(None, &self.coordinator.config, &*self.coordinator.env.clock)
     }
 
-    fn now(&self) -> std::time::Duration {
+    fn monotonic_now(&self) -> std::time::Duration {
         self.coordinator.env.clock.monotonic()
     }
 }

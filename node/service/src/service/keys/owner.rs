@@ -9,47 +9,47 @@ use sojourn_base::status::{Failure, Reason};
 use sojourn_base::telemetry::DiscardRule;
 use sojourn_model::command::{Command, KeyAction, KeyWrite};
 use sojourn_model::session::{AuthBlock, Key, Partition, SessionView};
-use sojourn_replication::{MESSAGE_BYTES, Owner};
+use sojourn_replication::{MESSAGE_TARGET_BYTES, Owner};
 
-use super::locks::Release;
-use super::record::version;
-use super::write::Applied;
-use super::{Keys, Scanned, Unacknowledged};
+use super::locks::LockGuard;
+use super::record::record_version;
+use super::write::ApplyOutcome;
+use super::{KeyService, ScanResult, UnacknowledgedWrites};
 use crate::coordinator::{Deadline, KeyPolicy};
 
 /// An operation on keys that have the same owner.
 #[derive(Clone, Debug)]
-pub(super) struct Request {
+pub(super) struct OwnerRequest {
     pub(super) namespace: Arc<str>,
     /// The keys in ascending order, which is the order in which they are locked.
     pub(super) keys: Vec<Key>,
-    pub operation: Operation,
+    pub operation: OwnerOperation,
 }
 
 #[derive(Clone, Debug)]
-pub(super) enum Operation {
+pub(super) enum OwnerOperation {
     /// Reads the keys' records, and locks the keys unless `transaction_id` is 0.
     Read {
-        transaction: u64,
-        is_lookup: bool,
+        transaction_id: u64,
+        needs_lookup: bool,
     },
-    Commit(Commit),
+    Commit(CommitRequest),
     /// Releases the locks of a transaction.
     Abort {
-        transaction: u64,
+        transaction_id: u64,
     },
     /// Scans a partition. If the request has a key, the scan resumes after it.
     Scan {
         partition: Partition,
         records_max: usize,
-        wants_names: bool,
+        include_names: bool,
     },
 }
 
 /// A transaction's writes for one owner, with the record versions that they are based on.
 #[derive(Clone, Debug)]
-pub(super) struct Commit {
-    pub(super) transaction: u64,
+pub(super) struct CommitRequest {
+    pub(super) transaction_id: u64,
     /// For each key, the version of the record that the transaction read.
     pub(super) versions: Vec<u64>,
     /// The writes, each with the index of its key in the request.
@@ -60,43 +60,48 @@ pub(super) struct Commit {
 }
 
 #[derive(Debug)]
-pub(super) enum Response {
+pub(super) enum OwnerResponse {
     /// The records of the requested keys, in order. A large response has only the first few, but at least
     /// one. A missing record is empty.
     Records(Vec<Bytes>),
     Done,
-    Scanned(Scanned),
+    ScanPage(ScanResult),
     /// This node cannot serve the keys right now. Nothing was changed.
     NotOwner,
     /// A key is locked, or has changed since it was read. Nothing was changed.
     Conflict,
 }
 
-impl Keys {
-    pub(super) async fn serve(&self, request: Request, deadline: Deadline) -> Result<Response, Failure> {
-        let Request { namespace, keys, operation } = request;
+impl KeyService {
+    pub(super) async fn serve_as_owner(
+        &self,
+        request: OwnerRequest,
+        deadline: Deadline,
+    ) -> Result<OwnerResponse, Failure> {
+        let OwnerRequest { namespace, keys, operation } = request;
         match operation {
-            Operation::Read { transaction, is_lookup } => {
-                self.read(&namespace, &keys, transaction, is_lookup, deadline).await
+            OwnerOperation::Read { transaction_id, needs_lookup } => {
+                self.serve_read(&namespace, &keys, transaction_id, needs_lookup, deadline).await
             }
-            Operation::Commit(commit) => self.commit(&namespace, &keys, commit, deadline).await,
-            Operation::Abort { transaction } => {
-                self.locks.release(&keys, transaction);
-                Ok(Response::Done)
+            OwnerOperation::Commit(commit) => self.serve_commit(&namespace, &keys, commit, deadline).await,
+            OwnerOperation::Abort { transaction_id } => {
+                self.locks.release(&keys, transaction_id);
+                Ok(OwnerResponse::Done)
             }
-            Operation::Scan { partition, records_max, wants_names } => {
+            OwnerOperation::Scan { partition, records_max, include_names } => {
                 if !self.wait_for_leases(&[partition], false).await {
-                    return Ok(Response::NotOwner);
+                    return Ok(OwnerResponse::NotOwner);
                 }
                 let after = keys.first().copied();
-                Ok(Response::Scanned(
-                    self.scan_here(&namespace, partition, after, records_max, wants_names).await?,
+                Ok(OwnerResponse::ScanPage(
+                    self.scan_local_partition(&namespace, partition, after, records_max, include_names)
+                        .await?,
                 ))
             }
         }
     }
 
-    fn partitions(&self, keys: &[Key]) -> Vec<Partition> {
+    fn partitions_for_keys(&self, keys: &[Key]) -> Vec<Partition> {
         let mut partitions: Vec<_> = keys.iter().map(|key| self.coordinator.engine.partition(key)).collect();
         partitions.dedup();
         partitions
@@ -104,14 +109,14 @@ impl Keys {
 
     /// Waits until this node's leases allow it to read the partitions, or to write them if `for_write` is
     /// set. Returns `false` if it lacks a lease for a partition that it does not own.
-    async fn wait_for_leases(&self, partitions: &[Partition], writes: bool) -> bool {
+    async fn wait_for_leases(&self, partitions: &[Partition], for_write: bool) -> bool {
         loop {
             // Subscribe before checking, so that a change between the check and the wait is not missed.
             let changed = self.replication.region_changed();
             {
-                let now = self.now();
-                let region = self.replication.region(now);
-                let is_allowed = |partition: &Partition| match writes {
+                let now = self.monotonic_now();
+                let region = self.replication.region_view(now);
+                let is_allowed = |partition: &Partition| match for_write {
                     true => region.may_write(*partition, now),
                     false => region.may_read(*partition, now),
                 };
@@ -120,7 +125,7 @@ impl Keys {
                 }
                 if partitions
                     .iter()
-                    .any(|partition| !is_allowed(partition) && region.owner(*partition) != Owner::Here)
+                    .any(|partition| !is_allowed(partition) && region.owner(*partition) != Owner::ThisNode)
                 {
                     return false;
                 }
@@ -130,108 +135,112 @@ impl Keys {
         }
     }
 
-    async fn read(
+    async fn serve_read(
         &self,
         namespace: &str,
         keys: &[Key],
-        transaction: u64,
-        is_lookup: bool,
+        transaction_id: u64,
+        needs_lookup: bool,
         deadline: Deadline,
-    ) -> Result<Response, Failure> {
-        let partitions = self.partitions(keys);
-        let takes_locks = transaction != 0;
-        let release = Release { locks: &self.locks, keys: if takes_locks { keys } else { &[] }, transaction };
-        if is_lookup {
+    ) -> Result<OwnerResponse, Failure> {
+        let partitions = self.partitions_for_keys(keys);
+        let takes_locks = transaction_id != 0;
+        let lock_guard =
+            LockGuard { locks: &self.locks, keys: if takes_locks { keys } else { &[] }, transaction_id };
+        if needs_lookup {
             let policy = self.coordinator.key_policy(namespace).await?;
-            let asks_if_unknown = self.replication.region(self.now()).has_other_regions();
+            let look_up_if_unknown = self.replication.region_view(self.monotonic_now()).has_other_regions();
             try_join_all(
-                keys.iter().map(|key| self.coordinator.look_up_key(*key, &policy, asks_if_unknown, deadline)),
+                keys.iter()
+                    .map(|key| self.coordinator.look_up_key(*key, &policy, look_up_if_unknown, deadline)),
             )
             .await?;
         }
-        for key in release.keys {
-            self.locks.acquire(*key, transaction).await;
+        for key in lock_guard.keys {
+            self.locks.acquire(*key, transaction_id).await;
         }
         if !self.wait_for_leases(&partitions, takes_locks).await {
-            return Ok(Response::NotOwner);
+            return Ok(OwnerResponse::NotOwner);
         }
         let mut records = Vec::new();
         let mut bytes = 0;
         for key in keys {
             // Keep the response within the message size limit. The sender requests the remaining keys
             // separately.
-            if bytes >= MESSAGE_BYTES {
+            if bytes >= MESSAGE_TARGET_BYTES {
                 break;
             }
-            let record = self.coordinator.key_record(*key, deadline).await?;
+            let record = self.coordinator.load_key_record(*key, deadline).await?;
             bytes += record.len();
             records.push(record);
         }
         // Keep the locks. The transaction's commit or abort releases them.
-        std::mem::forget(release);
-        Ok(Response::Records(records))
+        std::mem::forget(lock_guard);
+        Ok(OwnerResponse::Records(records))
     }
 
-    async fn commit(
+    async fn serve_commit(
         &self,
         namespace: &str,
         keys: &[Key],
-        commit: Commit,
+        commit: CommitRequest,
         deadline: Deadline,
-    ) -> Result<Response, Failure> {
-        let Commit { transaction, versions, writes, is_decided } = commit;
-        let release = Release { locks: &self.locks, keys, transaction };
+    ) -> Result<OwnerResponse, Failure> {
+        let CommitRequest { transaction_id, versions, writes, is_decided } = commit;
+        let lock_guard = LockGuard { locks: &self.locks, keys, transaction_id };
         let policy = self.coordinator.key_policy(namespace).await?;
         // Wait for the cutoff time of a recent flush, because a key that is created before it would be
         // flushed too.
-        let flush_ms = policy.settings().ended_before_ms.saturating_sub(self.coordinator.env.clock.wall_ms());
-        if flush_ms > 0 && !writes.is_empty() {
-            tokio::time::sleep(Duration::from_millis(flush_ms)).await;
+        let flush_wait_ms =
+            policy.settings().ended_before_ms.saturating_sub(self.coordinator.env.clock.wall_ms());
+        if flush_wait_ms > 0 && !writes.is_empty() {
+            tokio::time::sleep(Duration::from_millis(flush_wait_ms)).await;
         }
-        if !self.wait_for_leases(&self.partitions(keys), true).await {
-            return Ok(Response::NotOwner);
+        if !self.wait_for_leases(&self.partitions_for_keys(keys), true).await {
+            return Ok(OwnerResponse::NotOwner);
         }
         let mut records = Vec::with_capacity(keys.len());
         for (key, expected) in keys.iter().zip(versions) {
-            let Ok(was_held) = self.locks.try_acquire(*key, transaction) else {
-                return Ok(Response::Conflict);
+            let Ok(was_held) = self.locks.try_acquire(*key, transaction_id) else {
+                return Ok(OwnerResponse::Conflict);
             };
             let record =
                 self.coordinator.engine.read(*key).await?.map(|record| record.state).unwrap_or_default();
             // A decided transaction that still holds its lock skips the version check. Only a replicated
             // entry can have changed the record, and that counts as a concurrent write.
             if !(is_decided && was_held)
-                && version(&record) != expected
+                && record_version(&record) != expected
                 && !sojourn_model::injected_bug!(CommitSkipsVersionCheck)
             {
-                return Ok(Response::Conflict);
+                return Ok(OwnerResponse::Conflict);
             }
             records.push(record);
         }
         let mut commands = Vec::with_capacity(writes.len());
         let mut ended_logins = Vec::new();
         for (index, mut write) in writes {
-            let (key, record) = keys.get(index).zip(records.get(index)).ok_or_else(super::wire::malformed)?;
-            let ended = self.update_listing(namespace, *key, record, &mut write, deadline).await?;
-            ended_logins.extend(ended.map(|auth| (*key, auth)));
+            let (key, record) =
+                keys.get(index).zip(records.get(index)).ok_or_else(super::wire::malformed_message_error)?;
+            let ended_login = self.update_listing(namespace, *key, record, &mut write, deadline).await?;
+            ended_logins.extend(ended_login.map(|auth| (*key, auth)));
             commands.push((*key, Command::Key(write)));
         }
         drop(records);
-        let mut unacknowledged = Unacknowledged::default();
+        let mut unacknowledged = UnacknowledgedWrites::default();
         if let Some(rejected) = self.apply_all(&commands, &policy, is_decided, &mut unacknowledged).await? {
             return Ok(rejected);
         }
         // The reply may also depend on keys that were only read, so wait for their earlier writes too.
         if commands.len() < keys.len() {
-            keys.iter().for_each(|key| self.note_unchanged(*key, &mut unacknowledged));
+            keys.iter().for_each(|key| self.track_earlier_writes(*key, &mut unacknowledged));
         }
         for (key, auth) in ended_logins {
             self.coordinator.log_out_key(namespace, key, &auth, deadline).await;
         }
         // The writes are applied, so other transactions need not wait for the acknowledgments.
-        drop(release);
-        self.acknowledge(unacknowledged).await?;
-        Ok(Response::Done)
+        drop(lock_guard);
+        self.wait_until_acknowledged(unacknowledged).await?;
+        Ok(OwnerResponse::Done)
     }
 
     /// Adds the key to its principal's session list before the write, so that no valid session is missing
@@ -248,31 +257,33 @@ impl Keys {
         let view = (!record.is_empty())
             .then(|| SessionView::open(record, &coordinator.decode_limits))
             .transpose()?;
-        let before = view.clone().map(SessionView::login).transpose()?.flatten();
+        let previous_login = view.clone().map(SessionView::login).transpose()?.flatten();
         let deadline_ms = match (&write.action, &view) {
             (KeyAction::Begin(birth), _) => write.now_ms.saturating_add(birth.absolute_timeout_ms),
             (_, view) => view.as_ref().map_or(0, SessionView::absolute_deadline_ms),
         };
-        match (&mut write.changes.set_auth, &write.action, &view, before) {
-            (Some(auth), _, _, before) => {
-                let kept = before.as_ref().filter(|before| before.principal == auth.principal);
-                match (kept, &write.action) {
+        match (&mut write.changes.set_auth, &write.action, &view, previous_login) {
+            (Some(auth), _, _, previous_login) => {
+                let same_login = previous_login
+                    .as_ref()
+                    .filter(|previous_login| previous_login.principal == auth.principal);
+                match (same_login, &write.action) {
                     // Compaction continues the same login. Keep it unchanged, so that global logouts that it
                     // has not seen still revoke it.
-                    (Some(kept), KeyAction::Begin(birth))
-                        if birth.succession == sojourn_model::command::Succession::Compaction =>
+                    (Some(same_login), KeyAction::Begin(birth))
+                        if birth.succession == sojourn_model::command::GenerationCause::Compaction =>
                     {
-                        auth.clone_from(kept);
+                        auth.clone_from(same_login);
                     }
                     _ => coordinator.log_in_key(namespace, key, deadline_ms, auth, deadline).await?,
                 }
-                Ok(before.filter(|before| before.principal != auth.principal))
+                Ok(previous_login.filter(|previous_login| previous_login.principal != auth.principal))
             }
-            (None, KeyAction::Change, Some(view), Some(before)) => {
-                coordinator.keep_key_listed(key, view, &before.principal, deadline).await?;
+            (None, KeyAction::Change, Some(view), Some(previous_login)) => {
+                coordinator.renew_key_listing(key, view, &previous_login.principal, deadline).await?;
                 Ok(None)
             }
-            (None, _, _, before) => Ok(before),
+            (None, _, _, previous_login) => Ok(previous_login),
         }
     }
 
@@ -283,32 +294,38 @@ impl Keys {
         commands: &[(Key, Command)],
         policy: &KeyPolicy,
         is_decided: bool,
-        unacknowledged: &mut Unacknowledged,
-    ) -> Result<Option<Response>, Failure> {
+        unacknowledged: &mut UnacknowledgedWrites,
+    ) -> Result<Option<OwnerResponse>, Failure> {
         let engine = &self.coordinator.engine;
-        let mut done = 0;
-        while let Some((next, command)) = commands.get(done) {
-            engine.prepare_write(*next, command).await?;
-            if !self.wait_for_leases(&[engine.partition(next)], true).await {
-                return if done == 0 { Ok(Some(Response::NotOwner)) } else { Err(partly_applied()) };
+        let mut applied_count = 0;
+        while let Some((next_key, command)) = commands.get(applied_count) {
+            engine.prepare_write(*next_key, command).await?;
+            if !self.wait_for_leases(&[engine.partition(next_key)], true).await {
+                return if applied_count == 0 {
+                    Ok(Some(OwnerResponse::NotOwner))
+                } else {
+                    Err(partially_applied_error())
+                };
             }
-            let mut now = self.now();
-            let region = self.replication.region(now);
+            let mut now = self.monotonic_now();
+            let region = self.replication.region_view(now);
             // Apply as many commands as possible without awaiting. The outer loop waits for a record, log
             // space or a lease when needed.
             while let Some((key, command)) =
-                commands.get(done).filter(|(key, _)| region.may_write(engine.partition(key), now))
+                commands.get(applied_count).filter(|(key, _)| region.may_write(engine.partition(key), now))
             {
-                match self.apply(*key, command, policy, unacknowledged)? {
-                    Applied::Done => {}
-                    Applied::Unprepared => break,
-                    Applied::Superseded if done == 0 && !is_decided => return Ok(Some(Response::Conflict)),
-                    Applied::Superseded => {
+                match self.apply_write(*key, command, policy, unacknowledged)? {
+                    ApplyOutcome::Written => {}
+                    ApplyOutcome::WouldBlock => break,
+                    ApplyOutcome::Superseded if applied_count == 0 && !is_decided => {
+                        return Ok(Some(OwnerResponse::Conflict));
+                    }
+                    ApplyOutcome::Superseded => {
                         self.coordinator.counters.redis().add_discarded(DiscardRule::Superseded)
                     }
                 }
-                done += 1;
-                now = self.now();
+                applied_count += 1;
+                now = self.monotonic_now();
                 unacknowledged.check_ownership(&region, now);
             }
         }
@@ -316,7 +333,7 @@ impl Keys {
     }
 }
 
-pub(super) fn partly_applied() -> Failure {
+pub(super) fn partially_applied_error() -> Failure {
     Failure::new(
         Reason::TimedOut,
         "a key's owner changed during the write; the write may have been partially applied",

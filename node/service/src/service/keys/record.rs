@@ -10,35 +10,39 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::{KeyLimits, KeyStatus};
 
 /// The name of the attribute that stores a Redis string.
-pub const VALUE: &str = "redis.value";
+pub const VALUE_ATTRIBUTE: &str = "redis.value";
 /// The name of the attribute that stores the member order of a JSON object whose members are stored
 /// separately.
-pub const MEMBERS: &str = "redis.members";
+pub const MEMBER_ORDER_ATTRIBUTE: &str = "redis.members";
 /// The name of the attribute that stores the key's name, for keys with a listed prefix.
-pub const KEY: &str = "redis.key";
+pub const KEY_NAME_ATTRIBUTE: &str = "redis.key";
 /// The name of the session set that stores the members of a Redis set.
-pub const SET: &str = "redis.set";
+pub const SET_FIELD: &str = "redis.set";
 
 /// The namespace, time and limits that apply to all keys of a request.
 #[derive(Clone, Copy, Debug)]
-pub struct Context<'a> {
+pub struct KeyContext<'a> {
+    /// The namespace of the keys.
     pub namespace: &'a str,
     /// The time of the request, in milliseconds since the Unix epoch.
     pub now_ms: u64,
+    /// The limits that apply to the keys.
     pub limits: KeyLimits,
     /// Whether a key that is absent here may exist on a node that this node cannot currently reach.
     pub may_miss_keys: bool,
 }
 
 /// The state of one Redis key, as passed to a request's handler.
-pub struct Opened<'r> {
+pub struct KeyView<'r> {
+    /// Whether the key is live, and if not, why.
     pub status: KeyStatus,
+    /// The key's current generation.
     pub generation: Generation,
     /// Whether a new generation may start in this record. `false` if the previous release must still be able
     /// to read it.
     pub is_reusable: bool,
     /// The latest allowed absolute deadline for a new record, in milliseconds since the Unix epoch.
-    pub must_end_ms: Option<u64>,
+    pub deadline_ms_max: Option<u64>,
     /// The encoded record. Empty if the key has no record.
     pub(crate) record: &'r [u8],
     /// The key's content and principal. Set only if `status` is `Live`.
@@ -47,18 +51,19 @@ pub struct Opened<'r> {
 
 /// The record of a live key.
 pub struct LiveKey<'r> {
+    /// The key's record.
     pub view: SessionView<'r>,
     /// The key's principal. Empty if no one is logged in.
     pub principal: &'r str,
 }
 
-impl<'r> Opened<'r> {
+impl<'r> KeyView<'r> {
     pub(super) fn unknown() -> Self {
         Self {
             status: KeyStatus::Unknown,
             generation: Generation::NONE,
             is_reusable: true,
-            must_end_ms: None,
+            deadline_ms_max: None,
             record: &[],
             live: None,
         }
@@ -73,11 +78,11 @@ impl<'r> Opened<'r> {
     ) -> Self {
         let generation = view.generation();
         let live = matches!(status, KeyStatus::Live { .. }).then_some(LiveKey { view, principal });
-        Self { status, generation, is_reusable: true, must_end_ms: None, record, live }
+        Self { status, generation, is_reusable: true, deadline_ms_max: None, record, live }
     }
 
     /// Returns whether format 5 may have stored the key's current content in another record.
-    pub(super) fn may_have_later_life(&self) -> bool {
+    pub(super) fn may_have_newer_legacy_record(&self) -> bool {
         self.generation == Generation::NONE
             && !matches!(self.status, KeyStatus::Live { .. } | KeyStatus::Unknown)
     }
@@ -85,7 +90,7 @@ impl<'r> Opened<'r> {
     /// Returns a hash that changes whenever the key is written or expires. Equal states have equal encodings,
     /// so all replicas compute the same version.
     pub fn version(&self) -> u64 {
-        version(self.record) ^ u64::from(self.live.is_some())
+        record_version(self.record) ^ u64::from(self.live.is_some())
     }
 }
 
@@ -105,6 +110,6 @@ impl LiveKey<'_> {
 }
 
 /// Returns a hash of an encoded record, for detecting concurrent changes.
-pub(super) fn version(record: &[u8]) -> u64 {
+pub(super) fn record_version(record: &[u8]) -> u64 {
     xxh3_64(record)
 }

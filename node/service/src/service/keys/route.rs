@@ -5,26 +5,26 @@ use std::time::Duration;
 use sojourn_base::status::{Failure, Reason};
 use sojourn_model::session::{Partition, ReplicaId};
 use sojourn_replication::Owner;
-use sojourn_replication::core::GONE_AFTER;
+use sojourn_replication::core::NEIGHBOR_TIMEOUT;
 
-use super::Keys;
-use super::owner::{Operation, Request, Response};
+use super::KeyService;
+use super::owner::{OwnerOperation, OwnerRequest, OwnerResponse};
 use super::wire;
-use crate::coordinator::{Deadline, Place};
+use crate::coordinator::{Deadline, PartitionLocation};
 
 /// The maximum delay before a retry. A change in the region's owners or leases triggers the retry earlier.
-const RETRY_AFTER: Duration = Duration::from_millis(20);
+const RETRY_DELAY_MAX: Duration = Duration::from_millis(20);
 
-impl Keys {
+impl KeyService {
     /// Returns a partition's owner. If all its replicas in this region are down, returns a replica in another
     /// region, cycling through them as `attempt` increases.
-    pub(super) fn owner_of(&self, partition: Partition, attempt: usize) -> Owner {
-        let owner = self.replication.region(self.now()).owner(partition);
-        if owner != Owner::Nobody {
+    pub(super) fn partition_owner(&self, partition: Partition, attempt: usize) -> Owner {
+        let owner = self.replication.region_view(self.monotonic_now()).owner(partition);
+        if owner != Owner::Unowned {
             return owner;
         }
         let router = &self.coordinator.router;
-        let Place::There(mut replicas) = router.place(partition) else { return owner };
+        let PartitionLocation::There(mut replicas) = router.locate_partition(partition) else { return owner };
         replicas.retain(|replica| self.replication.is_linked(*replica));
         let membership = router.membership();
         let is_local = |replica: &ReplicaId| {
@@ -38,24 +38,24 @@ impl Keys {
 
     /// Runs an operation that takes no locks: on this replica if its leases allow reads, and otherwise on the
     /// owner.
-    pub(super) async fn read_anywhere(
+    pub(super) async fn read_locally_or_at_owner(
         &self,
         partition: Partition,
-        request: &Request,
+        request: &OwnerRequest,
         prefers_owner: bool,
         deadline: Deadline,
-    ) -> Result<Response, Failure> {
+    ) -> Result<OwnerResponse, Failure> {
         let mut attempt = 0;
         loop {
-            let now = self.now();
-            let is_current = self.replication.region(now).may_read(partition, now);
-            let node = match self.owner_of(partition, attempt) {
+            let now = self.monotonic_now();
+            let can_read_locally = self.replication.region_view(now).may_read(partition, now);
+            let node = match self.partition_owner(partition, attempt) {
                 owner @ Owner::Peer(_) if prefers_owner && attempt == 0 => owner,
-                _ if is_current => Owner::Here,
+                _ if can_read_locally => Owner::ThisNode,
                 owner => owner,
             };
-            match self.send(node, request.clone(), &[], deadline).await? {
-                Response::NotOwner => self.pause(deadline).await?,
+            match self.send_to_owner(node, request.clone(), &[], deadline).await? {
+                OwnerResponse::NotOwner => self.wait_before_retry(deadline).await?,
                 response => return Ok(response),
             }
             attempt += 1;
@@ -64,54 +64,55 @@ impl Keys {
 
     /// Runs an operation on `node`, which may be this node. `ids` are the keys' session IDs, which only a
     /// commit on a legacy node needs.
-    pub(super) async fn send(
+    pub(super) async fn send_to_owner(
         &self,
         node: Owner,
-        request: Request,
+        request: OwnerRequest,
         ids: &[String],
         deadline: Deadline,
-    ) -> Result<Response, Failure> {
+    ) -> Result<OwnerResponse, Failure> {
         let replica = match node {
-            Owner::Here => return self.serve(request, deadline).await,
-            Owner::Nobody => return Ok(Response::NotOwner),
-            Owner::Outdated(replica) => {
-                return Box::pin(self.send_outdated(replica, request, ids, deadline)).await;
+            Owner::ThisNode => return self.serve_as_owner(request, deadline).await,
+            Owner::Unowned => return Ok(OwnerResponse::NotOwner),
+            Owner::LegacyPeer(replica) => {
+                return Box::pin(self.send_to_legacy_node(replica, request, ids, deadline)).await;
             }
             Owner::Peer(replica) => replica,
         };
-        let writes = matches!(&request.operation, Operation::Commit(commit) if !commit.writes.is_empty());
-        let expected = wire::Expected::of(&request.operation);
-        let timeout = deadline.left_to_wait(&*self.coordinator.env.clock);
-        let was_claimant = self.replication.region(self.now()).is_claimant(replica);
+        let has_writes =
+            matches!(&request.operation, OwnerOperation::Commit(commit) if !commit.writes.is_empty());
+        let expected = wire::ResponseKind::for_operation(&request.operation);
+        let timeout = deadline.wait_budget(&*self.coordinator.env.clock);
+        let was_claimant = self.replication.region_view(self.monotonic_now()).is_claimant(replica);
         let sent =
             self.replication.send_key_request(replica, wire::encode_request(request, timeout), timeout);
-        let replaced = async {
-            self.until_replaced(replica).await;
+        let failed_over = async {
+            self.wait_for_failover(replica).await;
             // A node that gives up ownership gracefully still responds to the writes that it accepted, so
             // allow time for that.
-            tokio::time::sleep(if writes { GONE_AFTER } else { Duration::ZERO }).await;
+            tokio::time::sleep(if has_writes { NEIGHBOR_TIMEOUT } else { Duration::ZERO }).await;
         };
         let error = tokio::select! {
             biased;
             sent = sent => match sent {
                 Ok(response) => return wire::decode_response(response, expected),
-                Err(error) if error.is_unsent() => return Ok(Response::NotOwner),
+                Err(error) if error.is_unsent() => return Ok(OwnerResponse::NotOwner),
                 Err(error) => error.to_string(),
             },
-            () = replaced, if was_claimant => format!("replica {replica} has stopped responding"),
+            () = failed_over, if was_claimant => format!("replica {replica} has stopped responding"),
         };
         // Only a request without writes is safe to retry, because the owner may already have run it.
-        if !writes {
-            return Ok(Response::NotOwner);
+        if !has_writes {
+            return Ok(OwnerResponse::NotOwner);
         }
         Err(Failure::new(Reason::TimedOut, format!("{error}; the write may have been applied")))
     }
 
     /// Waits until `replica` no longer claims to own partitions in this region.
-    async fn until_replaced(&self, replica: ReplicaId) {
+    async fn wait_for_failover(&self, replica: ReplicaId) {
         loop {
             let changed = self.replication.region_changed();
-            if !self.replication.region(self.now()).is_claimant(replica) {
+            if !self.replication.region_view(self.monotonic_now()).is_claimant(replica) {
                 return;
             }
             changed.await;
@@ -122,18 +123,18 @@ impl Keys {
     ///
     /// # Errors
     /// The deadline is too close, or the region has no owner and this node's engine has failed.
-    pub(super) async fn pause(&self, deadline: Deadline) -> Result<(), Failure> {
-        if !self.replication.region(self.now()).has_owners() {
+    pub(super) async fn wait_before_retry(&self, deadline: Deadline) -> Result<(), Failure> {
+        if !self.replication.region_view(self.monotonic_now()).has_owners() {
             self.coordinator.engine.health()?;
         }
-        if deadline.left_to_wait(&*self.coordinator.env.clock).is_zero() {
+        if deadline.wait_budget(&*self.coordinator.env.clock).is_zero() {
             return Err(Failure::new(
                 Reason::NoReplica,
                 "no replica of the key is ready; nothing was changed",
             ));
         }
         // Retry whether the region has changed or the delay has elapsed.
-        let _ = tokio::time::timeout(RETRY_AFTER, self.replication.region_changed()).await;
+        let _ = tokio::time::timeout(RETRY_DELAY_MAX, self.replication.region_changed()).await;
         Ok(())
     }
 }

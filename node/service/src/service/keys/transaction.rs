@@ -17,15 +17,15 @@ use sojourn_base::status::{Failure, Reason};
 use sojourn_base::telemetry::Method;
 use sojourn_model::command::KeyWrite;
 use sojourn_model::session::{Generation, Key, SessionView};
-use sojourn_replication::{MESSAGE_BYTES, Owner};
+use sojourn_replication::{MESSAGE_TARGET_BYTES, Owner};
 use tokio::sync::SemaphorePermit;
 
-use super::legacy::Resolution;
-use super::locks::LOCK_TIME;
-use super::owner::{Commit, Operation, Request, Response, partly_applied};
-use super::record::version;
-use super::write::method_of;
-use super::{Context, KeyAccess, KeyLimits, KeyStatus, Keys, Opened, Wait, name, wire};
+use super::legacy::LegacyResolution;
+use super::locks::LOCK_TTL;
+use super::owner::{CommitRequest, OwnerOperation, OwnerRequest, OwnerResponse, partially_applied_error};
+use super::record::record_version;
+use super::write::method_for_write;
+use super::{KeyAccess, KeyContext, KeyLimits, KeyService, KeyStatus, KeyView, Wait, name, wire};
 use crate::access::Role;
 use crate::coordinator::{Deadline, KeyPolicy};
 use crate::service::Permit;
@@ -35,26 +35,26 @@ const KEYS_MAX: usize = 65_536;
 /// also share a budget of this size.
 pub(super) const RECORD_BYTES_MAX: usize = 256 << 20;
 /// The record bytes that a request may hold without using the shared memory budget. A single key always fits.
-const SMALL_RECORD_BYTES: usize = 2 << 20;
+const UNMETERED_RECORD_BYTES: usize = 2 << 20;
 /// The maximum number of times that a script is rerun because it used undeclared keys.
-const ROUNDS_MAX: usize = 32;
+const KEY_DISCOVERY_ROUNDS_MAX: usize = 32;
 /// The number of conflicts after which a request pauses between retries, so that a persistent conflict does
 /// not occupy a core.
-const IMMEDIATE_RETRIES: usize = 8;
+const IMMEDIATE_RETRIES_MAX: usize = 8;
 
 /// The result of running a request's handler on its keys.
-pub enum Decision {
+pub enum HandlerOutcome {
     /// Commit these writes, each of which has the index of its key.
     Commit(Vec<(usize, KeyWrite)>),
     /// The handler needs these additional keys. It is called again with them appended to the list.
-    Needs(Vec<Bytes>),
+    NeedsMoreKeys(Vec<Bytes>),
 }
 
 /// One key of a transaction, with its record and its owner.
-pub(super) struct Slot {
+pub(super) struct KeySlot {
     pub(super) name: Bytes,
     pub(super) key: Key,
-    pub(super) resolution: Option<Resolution>,
+    pub(super) resolution: Option<LegacyResolution>,
     /// The encoded record. Empty if the key has no record.
     record: Bytes,
     owner: Owner,
@@ -62,18 +62,18 @@ pub(super) struct Slot {
 
 /// The state of one slow-path request. Dropping it releases its locks.
 struct Transaction<'a> {
-    keys: &'a Arc<Keys>,
+    service: &'a Arc<KeyService>,
     namespace: Arc<str>,
     deadline: Deadline,
     id: u64,
-    slots: Vec<Slot>,
+    slots: Vec<KeySlot>,
     /// The owners and keys for which this transaction may hold locks. The locks are released on drop.
-    locked: Vec<(Owner, Vec<Key>)>,
+    locked_keys: Vec<(Owner, Vec<Key>)>,
     /// This transaction's share of `KeyService::record_memory_budget`.
-    memory: Vec<SemaphorePermit<'a>>,
+    memory_permits: Vec<SemaphorePermit<'a>>,
 }
 
-impl Keys {
+impl KeyService {
     /// Calls `handler` on the keys in `names`, which must be distinct, and commits its writes atomically.
     /// `handler` may be called several times, and only its last result is committed. `wait` is what an
     /// earlier fast-path attempt returned, if there was one.
@@ -83,40 +83,41 @@ impl Keys {
         names: Vec<Bytes>,
         mut access: KeyAccess,
         wait: Option<Wait>,
-        run: impl FnMut(Vec<(&[u8], Opened<'_>)>, &Context<'_>) -> Decision + Send,
+        handler: impl FnMut(Vec<(&[u8], KeyView<'_>)>, &KeyContext<'_>) -> HandlerOutcome + Send,
     ) -> Result<(), Failure> {
-        permit.require(Role::Read)?;
-        let began = self.now();
+        permit.require_role(Role::Read)?;
+        let started_at = self.monotonic_now();
         // The key is contended, so an optimistic commit would probably conflict.
-        access.locks_first |= wait == Some(Wait::Lock);
+        access.needs_locks |= wait == Some(Wait::Lock);
         let execute = async {
-            let _limit = permit.caller().enter()?;
+            let _limit = permit.caller().acquire_in_flight_slot()?;
             let transact = |deadline| async move {
                 let namespace = permit.namespace().into();
                 let mut transaction = Transaction {
-                    keys: self,
+                    service: self,
                     namespace,
                     deadline,
                     id: 0,
                     slots: Vec::new(),
-                    locked: Vec::new(),
-                    memory: Vec::new(),
+                    locked_keys: Vec::new(),
+                    memory_permits: Vec::new(),
                 };
-                transaction.add(names)?;
-                transaction.run(permit, access, run).await
+                transaction.add_keys(names)?;
+                transaction.run_until_committed(permit, access, handler).await
             };
-            self.coordinator.admitted(None, transact).await
+            self.coordinator.run_admitted(None, transact).await
         };
-        let executed = execute.await;
+        let result = execute.await;
         let counters = &self.coordinator.counters;
-        let method = *executed.as_ref().unwrap_or(if access.writes { &Method::Update } else { &Method::Get });
-        counters.durations().add(method, executed.is_ok(), self.now().saturating_sub(began));
-        match &executed {
+        let method =
+            *result.as_ref().unwrap_or(if access.may_write { &Method::Update } else { &Method::Get });
+        counters.durations().add(method, result.is_ok(), self.monotonic_now().saturating_sub(started_at));
+        match &result {
             Ok(Method::Get) => counters.add_reads(1),
             Ok(_) => counters.add_write(),
             Err(failure) => counters.add_error(failure.reason().as_str()),
         }
-        executed.map(drop)
+        result.map(drop)
     }
 
     /// Reads a key's record from an up-to-date replica. Returns empty bytes if there is none.
@@ -124,24 +125,26 @@ impl Keys {
         &self,
         namespace: &Arc<str>,
         key: Key,
-        looks_up: bool,
+        needs_lookup: bool,
         deadline: Deadline,
     ) -> Result<Bytes, Failure> {
         let partition = self.coordinator.engine.partition(&key);
-        let operation = Operation::Read { transaction: 0, is_lookup: looks_up };
-        let request = Request { namespace: namespace.clone(), keys: vec![key], operation };
+        let operation = OwnerOperation::Read { transaction_id: 0, needs_lookup };
+        let request = OwnerRequest { namespace: namespace.clone(), keys: vec![key], operation };
         // Let the owner do the lookup, so that a write that follows this read finds the key there.
         let is_unknown = self.coordinator.engine.try_inspect(key, |record| record.is_none()) == Some(true);
-        let prefers_owner = looks_up && is_unknown && self.replication.region(self.now()).has_other_regions();
-        match self.read_anywhere(partition, &request, prefers_owner, deadline).await? {
-            Response::Records(mut records) => records.pop().ok_or_else(wire::malformed),
-            _ => Err(wire::malformed()),
+        let prefers_owner = needs_lookup
+            && is_unknown
+            && self.replication.region_view(self.monotonic_now()).has_other_regions();
+        match self.read_locally_or_at_owner(partition, &request, prefers_owner, deadline).await? {
+            OwnerResponse::Records(mut records) => records.pop().ok_or_else(wire::malformed_message_error),
+            _ => Err(wire::malformed_message_error()),
         }
     }
 }
 
 impl Transaction<'_> {
-    fn add(&mut self, names: Vec<Bytes>) -> Result<(), Failure> {
+    fn add_keys(&mut self, names: Vec<Bytes>) -> Result<(), Failure> {
         if self.slots.len() + names.len() > KEYS_MAX {
             return Err(Failure::new(
                 Reason::LimitExceeded,
@@ -149,8 +152,8 @@ impl Transaction<'_> {
             ));
         }
         let slot = |name: Bytes| {
-            let key = self.keys.locate(&self.namespace, &name);
-            Slot { name, key, resolution: None, record: Bytes::new(), owner: Owner::Nobody }
+            let key = self.service.record_key(&self.namespace, &name);
+            KeySlot { name, key, resolution: None, record: Bytes::new(), owner: Owner::Unowned }
         };
         self.slots.extend(names.into_iter().map(slot).collect::<Vec<_>>());
         Ok(())
@@ -158,66 +161,71 @@ impl Transaction<'_> {
 
     /// Reads the keys, calls the handler and commits, retrying after conflicts and owner changes. Returns the
     /// method to count in the metrics.
-    async fn run(
+    async fn run_until_committed(
         &mut self,
         permit: &Permit<'_>,
         mut access: KeyAccess,
-        mut run: impl FnMut(Vec<(&[u8], Opened<'_>)>, &Context<'_>) -> Decision + Send,
+        mut handler: impl FnMut(Vec<(&[u8], KeyView<'_>)>, &KeyContext<'_>) -> HandlerOutcome + Send,
     ) -> Result<Method, Failure> {
-        let keys = self.keys;
-        let has_generations = access.writes && keys.enable_generations(self.deadline).await?;
+        let service = self.service;
+        let generations_enabled = access.may_write && service.try_enable_generations(self.deadline).await?;
         let mut rounds = 0;
         let mut conflicts = 0;
         for attempt in 0.. {
             // Release the previous attempt's locks. The new attempt gets a new ID, so a delayed abort cannot
             // release its locks.
             self.abort();
-            self.id = keys.coordinator.env.rng.with(|rng| rng.random_range(1..=u64::MAX));
-            let Some(locked_at) = self.read(&mut access, attempt).await? else {
+            self.id = service.coordinator.env.rng.with(|rng| rng.random_range(1..=u64::MAX));
+            let Some(locked_at) = self.read_and_lock_keys(&mut access, attempt).await? else {
                 self.abort();
-                keys.pause(self.deadline).await?;
+                service.wait_before_retry(self.deadline).await?;
                 continue;
             };
-            let policy = keys.coordinator.key_policy(&self.namespace).await?;
-            let now_ms = keys.coordinator.engine.trusted_wall_ms()?;
-            let statuses = self.judge(&policy, now_ms).await?;
-            if self.resolve(&statuses, &policy, access, has_generations).await? {
+            let policy = service.coordinator.key_policy(&self.namespace).await?;
+            let now_ms = service.coordinator.engine.trusted_wall_ms()?;
+            let statuses = self.load_statuses(&policy, now_ms).await?;
+            if self.resolve_legacy_records(&statuses, &policy, access, generations_enabled).await? {
                 continue;
             }
-            let may_miss_keys = keys.replication.region(keys.now()).may_miss_keys();
-            let context =
-                Context { namespace: &self.namespace, now_ms, limits: KeyLimits::of(&policy), may_miss_keys };
-            let opened = self
-                .slots
-                .iter()
-                .zip(statuses)
-                .map(|(slot, status)| Ok((&*slot.name, self.open(slot, status, has_generations)?)));
-            match run(opened.collect::<Result<_, Failure>>()?, &context) {
-                Decision::Needs(_) if rounds >= ROUNDS_MAX => {
+            let may_miss_keys = service.replication.region_view(service.monotonic_now()).may_miss_keys();
+            let context = KeyContext {
+                namespace: &self.namespace,
+                now_ms,
+                limits: KeyLimits::from_policy(&policy),
+                may_miss_keys,
+            };
+            let key_views = self.slots.iter().zip(statuses).map(|(slot, status)| {
+                Ok((&*slot.name, self.resolved_key_view(slot, status, generations_enabled)?))
+            });
+            match handler(key_views.collect::<Result<_, Failure>>()?, &context) {
+                HandlerOutcome::NeedsMoreKeys(_) if rounds >= KEY_DISCOVERY_ROUNDS_MAX => {
                     let message = format!(
-                        "a script may be rerun at most {ROUNDS_MAX} times to discover undeclared keys; pass \
+                        "a script may be rerun at most {KEY_DISCOVERY_ROUNDS_MAX} times to discover undeclared keys; pass \
                          them in KEYS"
                     );
                     return Err(Failure::new(Reason::LimitExceeded, message));
                 }
-                Decision::Needs(names) => {
+                HandlerOutcome::NeedsMoreKeys(names) => {
                     rounds += 1;
-                    self.add(names)?;
+                    self.add_keys(names)?;
                 }
-                Decision::Commit(_) if !access.writes => return Ok(Method::Get),
+                HandlerOutcome::Commit(_) if !access.may_write => return Ok(Method::Get),
                 // The locks are about to expire, so start over. A commit on several owners that has lost a
                 // lock could be applied only in part.
-                Decision::Commit(_)
-                    if self.locked.len() > 1 && keys.now() > locked_at + LOCK_TIME * 3 / 4 => {}
-                Decision::Commit(writes) => {
-                    let method = writes.first().map_or(Method::Get, |(_, write)| method_of(write));
+                HandlerOutcome::Commit(_)
+                    if self.locked_keys.len() > 1
+                        && service.monotonic_now() > locked_at + LOCK_TTL * 3 / 4 => {}
+                HandlerOutcome::Commit(writes) => {
+                    let method = writes.first().map_or(Method::Get, |(_, write)| method_for_write(write));
                     match self.commit(permit, writes).await? {
-                        Response::Done => return Ok(method),
-                        Response::NotOwner => keys.pause(self.deadline).await?,
-                        _ if conflicts >= IMMEDIATE_RETRIES => keys.pause(self.deadline).await?,
+                        OwnerResponse::Done => return Ok(method),
+                        OwnerResponse::NotOwner => service.wait_before_retry(self.deadline).await?,
+                        _ if conflicts >= IMMEDIATE_RETRIES_MAX => {
+                            service.wait_before_retry(self.deadline).await?
+                        }
                         _ => {
                             conflicts += 1;
-                            access.locks_first = true;
+                            access.needs_locks = true;
                         }
                     }
                 }
@@ -225,28 +233,35 @@ impl Transaction<'_> {
             // Yield so that the request's timeout can fire even if this iteration never had to wait.
             tokio::task::yield_now().await;
         }
-        Err(wire::malformed())
+        Err(wire::malformed_message_error())
     }
 
     /// Reads the records of all keys, locking them if necessary. Returns when the first lock was requested,
     /// or `None` if an owner has changed.
-    async fn read(&mut self, access: &mut KeyAccess, attempt: usize) -> Result<Option<Duration>, Failure> {
-        let keys = self.keys;
-        let mut is_current = true;
+    async fn read_and_lock_keys(
+        &mut self,
+        access: &mut KeyAccess,
+        attempt: usize,
+    ) -> Result<Option<Duration>, Failure> {
+        let service = self.service;
+        let mut can_read_locally = true;
         for slot in &mut self.slots {
-            let partition = keys.coordinator.engine.partition(&slot.key);
-            slot.owner = keys.owner_of(partition, attempt);
-            is_current &= keys.replication.region(keys.now()).may_read(partition, keys.now());
+            let partition = service.coordinator.engine.partition(&slot.key);
+            slot.owner = service.partition_owner(partition, attempt);
+            can_read_locally &= service
+                .replication
+                .region_view(service.monotonic_now())
+                .may_read(partition, service.monotonic_now());
         }
-        let takes_locks = access.locks_first || self.slots.len() > 1 || access.writes && !is_current;
+        let takes_locks = access.needs_locks || self.slots.len() > 1 || access.may_write && !can_read_locally;
         // Clear the flag, so that retries do not repeat the lookup.
-        let looks_up = std::mem::take(&mut access.looks_up);
-        let needs_lookup = looks_up && keys.may_need_lookup(&self.namespace).await?;
+        let lookup_requested = std::mem::take(&mut access.needs_lookup);
+        let needs_lookup = lookup_requested && service.may_need_lookup(&self.namespace).await?;
         if !takes_locks || needs_lookup {
             // With locks, the records are read again below, where they count against the memory budget.
             let keep = |record| if takes_locks { Bytes::new() } else { record };
-            let read = |slot: &Slot| {
-                keys.read_record(&self.namespace, slot.key, looks_up, self.deadline).map_ok(keep)
+            let read = |slot: &KeySlot| {
+                service.read_record(&self.namespace, slot.key, lookup_requested, self.deadline).map_ok(keep)
             };
             // Without locks there is at most one key, so overwriting `records` for each chunk loses nothing.
             let mut records = Vec::new();
@@ -255,27 +270,31 @@ impl Transaction<'_> {
             }
             if !takes_locks {
                 self.slots.iter_mut().zip(records).for_each(|(slot, record)| slot.record = record);
-                return Ok(Some(keys.now()));
+                return Ok(Some(service.monotonic_now()));
             }
         }
-        let locked_at = keys.now();
+        let locked_at = service.monotonic_now();
         let mut bytes = 0;
-        for (owner, indexes) in self.by_owner() {
+        for (owner, indexes) in self.group_by_owner() {
             // Register the locks before requesting them, so that they are released even if the request fails
             // or is canceled.
-            self.locked.push((owner, indexes.iter().map(|index| self.slots[*index].key).collect()));
-            let mut left = &indexes[..];
-            while !left.is_empty() {
-                let operation = Operation::Read { transaction: self.id, is_lookup: false };
-                let response = keys.send(owner, self.request(left, operation), &[], self.deadline).await?;
-                let Response::Records(records) = response else { return Ok(None) };
-                let (read, rest) = left.split_at_checked(records.len().max(1)).ok_or_else(wire::malformed)?;
+            self.locked_keys.push((owner, indexes.iter().map(|index| self.slots[*index].key).collect()));
+            let mut remaining = &indexes[..];
+            while !remaining.is_empty() {
+                let operation = OwnerOperation::Read { transaction_id: self.id, needs_lookup: false };
+                let response = service
+                    .send_to_owner(owner, self.build_request(remaining, operation), &[], self.deadline)
+                    .await?;
+                let OwnerResponse::Records(records) = response else { return Ok(None) };
+                let (read, rest) = remaining
+                    .split_at_checked(records.len().max(1))
+                    .ok_or_else(wire::malformed_message_error)?;
                 for (index, record) in read.iter().zip(records) {
                     bytes += record.len();
                     self.slots[*index].record = record;
                 }
                 self.reserve_memory(bytes)?;
-                left = rest;
+                remaining = rest;
             }
         }
         Ok(Some(locked_at))
@@ -288,25 +307,27 @@ impl Transaction<'_> {
                 format!("the keys in one command may contain at most {RECORD_BYTES_MAX} bytes in total");
             return Err(Failure::new(Reason::LimitExceeded, message));
         }
-        let reserved: usize = self.memory.iter().map(SemaphorePermit::num_permits).sum();
-        let missing = bytes.saturating_sub(SMALL_RECORD_BYTES + reserved);
+        let reserved: usize = self.memory_permits.iter().map(SemaphorePermit::num_permits).sum();
+        let missing = bytes.saturating_sub(UNMETERED_RECORD_BYTES + reserved);
         if missing > 0 {
             let overloaded =
                 |_| Failure::new(Reason::Overloaded, "too many large commands are running on this node");
-            self.memory.push(self.keys.record_memory.try_acquire_many(missing as u32).map_err(overloaded)?);
+            self.memory_permits.push(
+                self.service.record_memory_budget.try_acquire_many(missing as u32).map_err(overloaded)?,
+            );
         }
         Ok(())
     }
 
     /// Groups the slot indexes by owner, in the global lock order: by the owner's replica ID, and then by
     /// key.
-    fn by_owner(&self) -> Vec<(Owner, Vec<usize>)> {
+    fn group_by_owner(&self) -> Vec<(Owner, Vec<usize>)> {
         let mut groups = BTreeMap::new();
         for (index, slot) in self.slots.iter().enumerate() {
             let replica = match slot.owner {
-                Owner::Here => Some(self.keys.coordinator.router.own()),
-                Owner::Peer(replica) | Owner::Outdated(replica) => Some(replica),
-                Owner::Nobody => None,
+                Owner::ThisNode => Some(self.service.coordinator.router.local_replica()),
+                Owner::Peer(replica) | Owner::LegacyPeer(replica) => Some(replica),
+                Owner::Unowned => None,
             };
             groups.entry(replica).or_insert_with(|| (slot.owner, Vec::new())).1.push(index);
         }
@@ -315,17 +336,19 @@ impl Transaction<'_> {
         groups
     }
 
-    fn request(&self, indexes: &[usize], operation: Operation) -> Request {
+    fn build_request(&self, indexes: &[usize], operation: OwnerOperation) -> OwnerRequest {
         let keys = indexes.iter().map(|index| self.slots[*index].key).collect();
-        Request { namespace: self.namespace.clone(), keys, operation }
+        OwnerRequest { namespace: self.namespace.clone(), keys, operation }
     }
 
-    async fn judge(&self, policy: &KeyPolicy, now_ms: u64) -> Result<Vec<KeyStatus>, Failure> {
+    async fn load_statuses(&self, policy: &KeyPolicy, now_ms: u64) -> Result<Vec<KeyStatus>, Failure> {
         let mut statuses = Vec::with_capacity(self.slots.len());
         for slot in &self.slots {
             statuses.push(match slot.record.is_empty() {
                 true => KeyStatus::Unknown,
-                false => self.keys.coordinator.judge_key(slot.key, &slot.record, policy, now_ms).await?,
+                false => {
+                    self.service.coordinator.load_key_status(slot.key, &slot.record, policy, now_ms).await?
+                }
             });
         }
         Ok(statuses)
@@ -333,21 +356,21 @@ impl Transaction<'_> {
 
     /// Redirects the slots whose content may be in another record, because of format 5 or a rotated ID
     /// secret. Returns whether the keys must be read again.
-    async fn resolve(
+    async fn resolve_legacy_records(
         &mut self,
         statuses: &[KeyStatus],
         policy: &KeyPolicy,
         access: KeyAccess,
-        has_generations: bool,
+        generations_enabled: bool,
     ) -> Result<bool, Failure> {
         let mut unresolved = Vec::new();
         for (index, (slot, status)) in self.slots.iter().zip(statuses).enumerate() {
             let is_needed = match (status, &slot.resolution) {
                 (KeyStatus::Unknown, resolution) => {
-                    resolution.is_none() && !self.keys.id_secrets.others.is_empty()
+                    resolution.is_none() && !self.service.id_secrets.alternates.is_empty()
                 }
-                (_, Some(resolution)) if resolution.version == version(&slot.record) => false,
-                (status, _) => self.open_record(slot, *status)?.may_have_later_life(),
+                (_, Some(resolution)) if resolution.version == record_version(&slot.record) => false,
+                (status, _) => self.raw_key_view(slot, *status)?.may_have_newer_legacy_record(),
             };
             unresolved.extend(is_needed.then_some(index));
         }
@@ -357,84 +380,92 @@ impl Transaction<'_> {
         self.abort();
         for index in unresolved {
             let slot = &mut self.slots[index];
-            let is_home_usable = has_generations || !access.writes;
-            self.keys.resolve(&self.namespace, slot, policy, is_home_usable, self.deadline).await?;
+            let can_reuse_base = generations_enabled || !access.may_write;
+            self.service
+                .resolve_legacy_record(&self.namespace, slot, policy, can_reuse_base, self.deadline)
+                .await?;
         }
         Ok(true)
     }
 
-    fn open_record<'r>(&self, slot: &'r Slot, status: KeyStatus) -> Result<Opened<'r>, Failure> {
+    fn raw_key_view<'r>(&self, slot: &'r KeySlot, status: KeyStatus) -> Result<KeyView<'r>, Failure> {
         if slot.record.is_empty() {
-            return Ok(Opened::unknown());
+            return Ok(KeyView::unknown());
         }
-        let mut view = SessionView::open(&slot.record, &self.keys.coordinator.decode_limits)?;
+        let mut view = SessionView::open(&slot.record, &self.service.coordinator.decode_limits)?;
         let principal = view.take_login()?.map_or("", |auth| auth.principal);
-        Ok(Opened::new(&slot.record, view, status, principal))
+        Ok(KeyView::new(&slot.record, view, status, principal))
     }
 
     /// Builds the handler's view of a key, including the result of any legacy record search.
-    fn open<'r>(
+    fn resolved_key_view<'r>(
         &self,
-        slot: &'r Slot,
+        slot: &'r KeySlot,
         status: KeyStatus,
-        has_generations: bool,
-    ) -> Result<Opened<'r>, Failure> {
-        let mut opened = self.open_record(slot, status)?;
-        let life = slot.resolution.as_ref().map_or(0, |resolution| resolution.life);
-        opened.is_reusable = opened.generation != Generation::NONE || has_generations && life == 0;
-        if let Some(resolution) = slot.resolution.as_ref().filter(|it| it.version == version(&slot.record)) {
-            opened.status = resolution.last_end.unwrap_or(opened.status);
-            opened.must_end_ms = resolution.must_end_ms;
+        generations_enabled: bool,
+    ) -> Result<KeyView<'r>, Failure> {
+        let mut key_view = self.raw_key_view(slot, status)?;
+        let legacy_generation = slot.resolution.as_ref().map_or(0, |resolution| resolution.legacy_generation);
+        key_view.is_reusable =
+            key_view.generation != Generation::NONE || generations_enabled && legacy_generation == 0;
+        if let Some(resolution) =
+            slot.resolution.as_ref().filter(|candidate| candidate.version == record_version(&slot.record))
+        {
+            key_view.status = resolution.last_status.unwrap_or(key_view.status);
+            key_view.deadline_ms_max = resolution.deadline_ms_max;
         }
-        Ok(opened)
+        Ok(key_view)
     }
 
     async fn commit(
         &mut self,
         permit: &Permit<'_>,
         writes: Vec<(usize, KeyWrite)>,
-    ) -> Result<Response, Failure> {
+    ) -> Result<OwnerResponse, Failure> {
         // Authorize every write before sending any, so that a denied write leaves all keys unchanged.
-        let mut entries = Vec::new();
+        let mut audit_entries = Vec::new();
         for (index, write) in &writes {
-            entries.extend(self.keys.authorize(permit, self.slots[*index].key, write)?);
+            audit_entries.extend(self.service.authorize_write(permit, self.slots[*index].key, write)?);
         }
-        let mut parts = self.split(writes.into_iter().collect());
+        let mut parts = self.split_into_commits(writes.into_iter().collect());
         let outcome = match parts.pop() {
-            None => Ok(Response::Done),
+            None => Ok(OwnerResponse::Done),
             Some((owner, request, ids)) if parts.is_empty() => {
-                self.keys.send(owner, request, &ids, self.deadline).await
+                self.service.send_to_owner(owner, request, &ids, self.deadline).await
             }
             Some(last) => {
                 let outcomes =
-                    join_all(parts.into_iter().chain([last]).map(|part| self.commit_decided(part))).await;
-                outcomes.into_iter().collect::<Result<(), Failure>>().map(|()| Response::Done)
+                    join_all(parts.into_iter().chain([last]).map(|part| self.commit_part(part))).await;
+                outcomes.into_iter().collect::<Result<(), Failure>>().map(|()| OwnerResponse::Done)
             }
         };
-        if matches!(outcome, Ok(Response::Done)) {
+        if matches!(outcome, Ok(OwnerResponse::Done)) {
             // The commits have released the locks.
-            self.locked.clear();
+            self.locked_keys.clear();
         }
         // After a conflict or an owner change, nothing was written. The retry creates its own audit entries.
-        if !matches!(outcome, Ok(Response::Conflict | Response::NotOwner)) {
+        if !matches!(outcome, Ok(OwnerResponse::Conflict | OwnerResponse::NotOwner)) {
             let failed = outcome.as_ref().err().map(|failure| failure.reason().as_str());
-            entries.into_iter().for_each(|entry| permit.caller().ended(Some(entry), failed));
+            audit_entries.into_iter().for_each(|entry| permit.caller().finish_audit(Some(entry), failed));
         }
         outcome
     }
 
     /// Splits the writes into one commit request per owner, or several if an owner's writes do not fit into
     /// one message.
-    fn split(&self, mut writes: BTreeMap<usize, KeyWrite>) -> Vec<(Owner, Request, Vec<String>)> {
+    fn split_into_commits(
+        &self,
+        mut writes: BTreeMap<usize, KeyWrite>,
+    ) -> Vec<(Owner, OwnerRequest, Vec<String>)> {
         let mut chunks = Vec::new();
-        for (owner, indexes) in self.by_owner() {
+        for (owner, indexes) in self.group_by_owner() {
             let mut bytes = 0;
             let is_same_chunk = |index: &usize, _: &usize| {
-                bytes += writes.get(index).map_or(0, write_bytes);
-                let has_room = owner == Owner::Here || bytes < MESSAGE_BYTES;
+                bytes += writes.get(index).map_or(0, estimate_write_bytes);
+                let fits = owner == Owner::ThisNode || bytes < MESSAGE_TARGET_BYTES;
                 // Reset the byte count when a new chunk starts.
-                bytes *= usize::from(has_room);
-                has_room
+                bytes *= usize::from(fits);
+                fits
             };
             chunks.extend(indexes.chunk_by(is_same_chunk).map(|chunk| (owner, chunk.to_vec())));
         }
@@ -443,52 +474,70 @@ impl Transaction<'_> {
         let is_decided = chunks.len() > 1;
         let part = |(owner, indexes): (Owner, Vec<usize>)| {
             let slots = || indexes.iter().map(|index| &self.slots[*index]);
-            let versions = slots().map(|slot| version(&slot.record)).collect();
-            let taken =
-                indexes.iter().enumerate().filter_map(|(at, index)| Some((at, writes.remove(index)?)));
-            let commit = Commit { transaction: self.id, versions, writes: taken.collect(), is_decided };
-            let id = |slot: &Slot| {
-                name::id_of_life(&slot.name, slot.resolution.as_ref().map_or(0, |it| it.life)).into_owned()
+            let versions = slots().map(|slot| record_version(&slot.record)).collect();
+            let chunk_writes = indexes
+                .iter()
+                .enumerate()
+                .filter_map(|(position, index)| Some((position, writes.remove(index)?)));
+            let commit = CommitRequest {
+                transaction_id: self.id,
+                versions,
+                writes: chunk_writes.collect(),
+                is_decided,
+            };
+            let id = |slot: &KeySlot| {
+                name::legacy_generation_id(
+                    &slot.name,
+                    slot.resolution.as_ref().map_or(0, |resolution| resolution.legacy_generation),
+                )
+                .into_owned()
             };
             let ids =
-                if matches!(owner, Owner::Outdated(_)) { slots().map(id).collect() } else { Vec::new() };
-            (owner, self.request(&indexes, Operation::Commit(commit)), ids)
+                if matches!(owner, Owner::LegacyPeer(_)) { slots().map(id).collect() } else { Vec::new() };
+            (owner, self.build_request(&indexes, OwnerOperation::Commit(commit)), ids)
         };
         chunks.into_iter().map(part).collect()
     }
 
     /// Commits one part of a multi-part transaction. If the owner rejects it, sends each write separately to
     /// its key's current owner, which checks the version.
-    async fn commit_decided(
+    async fn commit_part(
         &self,
-        (owner, request, ids): (Owner, Request, Vec<String>),
+        (owner, request, ids): (Owner, OwnerRequest, Vec<String>),
     ) -> Result<(), Failure> {
-        let keys = self.keys;
-        let response = keys.send(owner, request.clone(), &ids, self.deadline).await?;
-        let (Response::NotOwner | Response::Conflict, Operation::Commit(commit)) =
+        let service = self.service;
+        let response = service.send_to_owner(owner, request.clone(), &ids, self.deadline).await?;
+        let (OwnerResponse::NotOwner | OwnerResponse::Conflict, OwnerOperation::Commit(commit)) =
             (response, request.operation)
         else {
             return Ok(());
         };
-        for (at, write) in commit.writes {
-            let key = request.keys[at];
-            let versions = vec![commit.versions[at]];
-            let commit =
-                Commit { transaction: self.id, versions, writes: vec![(0, write)], is_decided: true };
-            let single = Request {
+        for (index, write) in commit.writes {
+            let key = request.keys[index];
+            let versions = vec![commit.versions[index]];
+            let commit = CommitRequest {
+                transaction_id: self.id,
+                versions,
+                writes: vec![(0, write)],
+                is_decided: true,
+            };
+            let single = OwnerRequest {
                 namespace: self.namespace.clone(),
                 keys: vec![key],
-                operation: Operation::Commit(commit),
+                operation: OwnerOperation::Commit(commit),
             };
             for attempt in 0.. {
-                let owner = keys.owner_of(keys.coordinator.engine.partition(&key), attempt);
-                match keys
-                    .send(owner, single.clone(), ids.get(at..).unwrap_or_default(), self.deadline)
+                let owner = service.partition_owner(service.coordinator.engine.partition(&key), attempt);
+                match service
+                    .send_to_owner(owner, single.clone(), ids.get(index..).unwrap_or_default(), self.deadline)
                     .await?
                 {
-                    Response::Done => break,
-                    Response::NotOwner => keys.pause(self.deadline).await.map_err(|_| partly_applied())?,
-                    _ => return Err(partly_applied()),
+                    OwnerResponse::Done => break,
+                    OwnerResponse::NotOwner => service
+                        .wait_before_retry(self.deadline)
+                        .await
+                        .map_err(|_| partially_applied_error())?,
+                    _ => return Err(partially_applied_error()),
                 }
             }
         }
@@ -498,21 +547,22 @@ impl Transaction<'_> {
     /// Releases all locks without waiting for a response. A lock whose release message is lost expires on its
     /// own.
     fn abort(&mut self) {
-        for (owner, keys) in self.locked.drain(..) {
+        for (owner, keys) in self.locked_keys.drain(..) {
             match owner {
-                Owner::Here => self.keys.locks.release(&keys, self.id),
+                Owner::ThisNode => self.service.locks.release(&keys, self.id),
                 Owner::Peer(_) => {
-                    let request = Request {
+                    let request = OwnerRequest {
                         namespace: self.namespace.clone(),
                         keys,
-                        operation: Operation::Abort { transaction: self.id },
+                        operation: OwnerOperation::Abort { transaction_id: self.id },
                     };
-                    let service = self.keys.clone();
-                    let release =
-                        async move { drop(service.send(owner, request, &[], service.deadline()).await) };
-                    self.keys.coordinator.env.spawn.spawn("keys.abort", Box::pin(release));
+                    let service = self.service.clone();
+                    let release = async move {
+                        drop(service.send_to_owner(owner, request, &[], service.default_deadline()).await)
+                    };
+                    self.service.coordinator.env.spawn.spawn("keys.abort", Box::pin(release));
                 }
-                Owner::Outdated(_) | Owner::Nobody => {}
+                Owner::LegacyPeer(_) | Owner::Unowned => {}
             }
         }
     }
@@ -524,17 +574,17 @@ impl Drop for Transaction<'_> {
     }
 }
 
-impl Keys {
+impl KeyService {
     /// Returns whether a read command may have to query other replicas.
     async fn may_need_lookup(&self, namespace: &str) -> Result<bool, Failure> {
-        let level = self.coordinator.key_policy(namespace).await?.read_level();
+        let level = self.coordinator.key_policy(namespace).await?.read_consistency();
         Ok(level != sojourn_replication::Consistency::LocalOne
-            || self.replication.region(self.now()).has_other_regions())
+            || self.replication.region_view(self.monotonic_now()).has_other_regions())
     }
 }
 
 /// Estimates the encoded size of a write, in bytes.
-fn write_bytes(write: &KeyWrite) -> usize {
+fn estimate_write_bytes(write: &KeyWrite) -> usize {
     let changes = &write.changes;
     let set = changes.set_attributes.iter().map(|(name, value)| name.len() + value.bytes.len());
     let removed = changes.remove_attributes.iter().map(|name| name.len());

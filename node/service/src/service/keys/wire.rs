@@ -6,73 +6,89 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use sojourn_base::status::{Failure, Reason};
-use sojourn_model::command::{Changes, KeyAction, KeyBirth, KeyWrite, SetChange, Succession, TtlChange};
+use sojourn_model::command::{
+    Changes, GenerationCause, KeyAction, KeyWrite, NewGeneration, SetChange, TtlChange,
+};
 use sojourn_model::session::{AuthBlock, Generation, Key, Partition, Value, ValueKind};
 use sojourn_proto::replication::v1 as pb;
 use sojourn_proto::replication::v1::key_request::Operation as Kind;
 use sojourn_proto::session::v1 as session;
 use sojourn_replication::KeyHandler;
 
-use super::owner::{Commit, Operation, Request, Response};
-use super::{Keys, Scanned};
+use super::owner::{CommitRequest, OwnerOperation, OwnerRequest, OwnerResponse};
+use super::{KeyService, ScanResult};
 
-impl KeyHandler for Keys {
+impl KeyHandler for KeyService {
     /// Runs another node's key request. The sending node has already authorized its client.
     fn handle(self: Arc<Self>, request: pb::KeyRequest) -> BoxFuture<'static, pb::KeyResponse> {
         Box::pin(async move {
             let id = request.id;
             let timeout = Some(Duration::from_millis(request.timeout_ms.into()));
             let serve = async {
-                let request = decode_request(request).ok_or_else(malformed)?;
+                let request = decode_request(request).ok_or_else(malformed_message_error)?;
                 // A graceful shutdown waits for accepted requests, and leaves new ones to the next owner.
                 // Aborts are always accepted, because they only release locks.
-                let _in_flight = match self.coordinator.enter() {
+                let _in_flight = match self.coordinator.acquire_slot() {
                     Ok(in_flight) => Some(in_flight),
-                    Err(_) if matches!(request.operation, Operation::Abort { .. }) => None,
-                    Err(_) => return Ok(Response::NotOwner),
+                    Err(_) if matches!(request.operation, OwnerOperation::Abort { .. }) => None,
+                    Err(_) => return Ok(OwnerResponse::NotOwner),
                 };
-                self.coordinator.in_time(timeout, |deadline| self.serve(request, deadline)).await
+                self.coordinator
+                    .run_with_deadline(timeout, |deadline| self.serve_as_owner(request, deadline))
+                    .await
             };
             pb::KeyResponse { id, ..encode_response(serve.await) }
         })
     }
 }
 
-pub(super) fn malformed() -> Failure {
+pub(super) fn malformed_message_error() -> Failure {
     Failure::new(Reason::Internal, "received a malformed message from another node")
 }
 
 /// The type of response that a successful operation returns.
 #[derive(Clone, Copy)]
-pub(super) enum Expected {
+pub(super) enum ResponseKind {
     Records,
     Done,
-    Scanned,
+    ScanPage,
 }
 
-impl Expected {
-    pub(super) fn of(operation: &Operation) -> Self {
+impl ResponseKind {
+    pub(super) fn for_operation(operation: &OwnerOperation) -> Self {
         match operation {
-            Operation::Read { .. } => Self::Records,
-            Operation::Commit(_) | Operation::Abort { .. } => Self::Done,
-            Operation::Scan { .. } => Self::Scanned,
+            OwnerOperation::Read { .. } => Self::Records,
+            OwnerOperation::Commit(_) | OwnerOperation::Abort { .. } => Self::Done,
+            OwnerOperation::Scan { .. } => Self::ScanPage,
         }
     }
 }
 
-pub(super) fn encode_request(request: Request, timeout: Duration) -> pb::KeyRequest {
+pub(super) fn encode_request(request: OwnerRequest, timeout: Duration) -> pb::KeyRequest {
     let operation = match request.operation {
-        Operation::Read { transaction, is_lookup } => Kind::Read(pb::ReadKeys { transaction, is_lookup }),
-        Operation::Abort { transaction } => {
-            Kind::Commit(pb::CommitKeys { transaction, is_abort: true, ..Default::default() })
+        OwnerOperation::Read { transaction_id, needs_lookup } => {
+            Kind::Read(pb::ReadKeys { transaction: transaction_id, is_lookup: needs_lookup })
         }
-        Operation::Commit(Commit { transaction, versions, writes, is_decided }) => {
+        OwnerOperation::Abort { transaction_id } => {
+            Kind::Commit(pb::CommitKeys { transaction: transaction_id, is_abort: true, ..Default::default() })
+        }
+        OwnerOperation::Commit(CommitRequest { transaction_id, versions, writes, is_decided }) => {
             let writes = writes.into_iter().map(encode_write).collect();
-            Kind::Commit(pb::CommitKeys { transaction, versions, writes, is_decided, is_abort: false })
+            Kind::Commit(pb::CommitKeys {
+                transaction: transaction_id,
+                versions,
+                writes,
+                is_decided,
+                is_abort: false,
+            })
         }
-        Operation::Scan { partition, records_max, wants_names } => {
+        OwnerOperation::Scan { partition, records_max, include_names } => {
             let records_max = u32::try_from(records_max).unwrap_or(u32::MAX);
-            Kind::Scan(pb::ScanKeys { partition: partition.0.into(), records_max, wants_names })
+            Kind::Scan(pb::ScanKeys {
+                partition: partition.0.into(),
+                records_max,
+                wants_names: include_names,
+            })
         }
     };
     pb::KeyRequest {
@@ -84,24 +100,30 @@ pub(super) fn encode_request(request: Request, timeout: Duration) -> pb::KeyRequ
     }
 }
 
-fn decode_request(request: pb::KeyRequest) -> Option<Request> {
+fn decode_request(request: pb::KeyRequest) -> Option<OwnerRequest> {
     let namespace: Arc<str> = request.namespace.into();
     let keys: Vec<Key> = request.keys.iter().map(decode_key).collect::<Option<_>>()?;
     let operation = match request.operation? {
-        Kind::Read(pb::ReadKeys { transaction, is_lookup }) => Operation::Read { transaction, is_lookup },
-        Kind::Commit(commit) if commit.is_abort => Operation::Abort { transaction: commit.transaction },
+        Kind::Read(pb::ReadKeys { transaction: transaction_id, is_lookup: needs_lookup }) => {
+            OwnerOperation::Read { transaction_id, needs_lookup }
+        }
+        Kind::Commit(commit) if commit.is_abort => {
+            OwnerOperation::Abort { transaction_id: commit.transaction }
+        }
         Kind::Commit(commit) if commit.versions.len() != keys.len() => return None,
-        Kind::Commit(pb::CommitKeys { transaction, versions, writes, is_decided, .. }) => {
+        Kind::Commit(pb::CommitKeys {
+            transaction: transaction_id, versions, writes, is_decided, ..
+        }) => {
             let writes =
                 writes.into_iter().map(|write| decode_write(write, &namespace)).collect::<Option<_>>()?;
-            Operation::Commit(Commit { transaction, versions, writes, is_decided })
+            OwnerOperation::Commit(CommitRequest { transaction_id, versions, writes, is_decided })
         }
-        Kind::Scan(pb::ScanKeys { partition, records_max, wants_names }) => {
+        Kind::Scan(pb::ScanKeys { partition, records_max, wants_names: include_names }) => {
             let partition = Partition(partition.try_into().ok()?);
-            Operation::Scan { partition, records_max: records_max.try_into().ok()?, wants_names }
+            OwnerOperation::Scan { partition, records_max: records_max.try_into().ok()?, include_names }
         }
     };
-    Some(Request { namespace, keys, operation })
+    Some(OwnerRequest { namespace, keys, operation })
 }
 
 fn decode_key(bytes: &Bytes) -> Option<Key> {
@@ -134,10 +156,10 @@ fn encode_write((index, write): (usize, KeyWrite)) -> pb::KeyWrite {
             encoded.absolute_timeout_ms = birth.absolute_timeout_ms;
             encoded.tag = birth.tag.into();
             match birth.succession {
-                Succession::SingleUse => pb::KeyAction::BeginSingleUse,
-                Succession::Recreation => pb::KeyAction::BeginRecreation,
-                Succession::Compaction => pb::KeyAction::BeginCompaction,
-                Succession::Delete => pb::KeyAction::BeginAfterDelete,
+                GenerationCause::SingleUse => pb::KeyAction::BeginSingleUse,
+                GenerationCause::Recreation => pb::KeyAction::BeginRecreation,
+                GenerationCause::Compaction => pb::KeyAction::BeginCompaction,
+                GenerationCause::Delete => pb::KeyAction::BeginAfterDelete,
             }
         }
     };
@@ -148,7 +170,7 @@ fn decode_write(write: pb::KeyWrite, namespace: &Arc<str>) -> Option<(usize, Key
     let tag = u8::try_from(write.tag).ok().filter(|tag| *tag < 4)?;
     let begin = |succession| {
         let pb::KeyWrite { idle_timeout_ms, absolute_timeout_ms, .. } = write;
-        KeyAction::Begin(KeyBirth {
+        KeyAction::Begin(NewGeneration {
             namespace: namespace.clone(),
             succession,
             idle_timeout_ms,
@@ -160,10 +182,10 @@ fn decode_write(write: pb::KeyWrite, namespace: &Arc<str>) -> Option<(usize, Key
     let action = match write.action.try_into().ok()? {
         pb::KeyAction::Unspecified => return None,
         pb::KeyAction::Change => KeyAction::Change,
-        pb::KeyAction::BeginSingleUse => begin(Succession::SingleUse),
-        pb::KeyAction::BeginRecreation => begin(Succession::Recreation),
-        pb::KeyAction::BeginCompaction => begin(Succession::Compaction),
-        pb::KeyAction::BeginAfterDelete => begin(Succession::Delete),
+        pb::KeyAction::BeginSingleUse => begin(GenerationCause::SingleUse),
+        pb::KeyAction::BeginRecreation => begin(GenerationCause::Recreation),
+        pb::KeyAction::BeginCompaction => begin(GenerationCause::Compaction),
+        pb::KeyAction::BeginAfterDelete => begin(GenerationCause::Delete),
         pb::KeyAction::Delete => delete(true),
         pb::KeyAction::DeleteSingleUse => delete(false),
     };
@@ -202,7 +224,7 @@ pub(super) fn encode_changes(changes: Changes) -> session::Changes {
         set_attributes: changes
             .set_attributes
             .into_iter()
-            .map(|(name, held)| (name.to_string(), value(held)))
+            .map(|(name, attribute)| (name.to_string(), value(attribute)))
             .collect(),
         remove_attributes: changes.remove_attributes.iter().map(ToString::to_string).collect(),
         change_sets: changes.change_sets.into_iter().map(set).collect(),
@@ -237,44 +259,71 @@ fn decode_changes(changes: session::Changes) -> Option<Changes> {
     })
 }
 
-fn encode_response(response: Result<Response, Failure>) -> pb::KeyResponse {
-    let with = |outcome: pb::KeyOutcome| pb::KeyResponse { outcome: outcome.into(), ..Default::default() };
+fn encode_response(response: Result<OwnerResponse, Failure>) -> pb::KeyResponse {
+    let with_outcome =
+        |outcome: pb::KeyOutcome| pb::KeyResponse { outcome: outcome.into(), ..Default::default() };
     match response {
-        Ok(Response::Done) => with(pb::KeyOutcome::Done),
-        Ok(Response::Records(records)) => pb::KeyResponse { records, ..with(pb::KeyOutcome::Done) },
-        Ok(Response::Scanned(Scanned { names, keys_by_tag, unnamed, expiring, examined, last })) => {
-            let last = last.map(|key| Bytes::copy_from_slice(&key.0)).unwrap_or_default();
-            let scanned =
-                pb::ScannedKeys { names, keys_by_tag: keys_by_tag.into(), unnamed, expiring, examined, last };
-            pb::KeyResponse { scanned: Some(scanned), ..with(pb::KeyOutcome::Done) }
+        Ok(OwnerResponse::Done) => with_outcome(pb::KeyOutcome::Done),
+        Ok(OwnerResponse::Records(records)) => {
+            pb::KeyResponse { records, ..with_outcome(pb::KeyOutcome::Done) }
         }
-        Ok(Response::NotOwner) => with(pb::KeyOutcome::NotOwner),
-        Ok(Response::Conflict) => with(pb::KeyOutcome::Conflict),
-        Err(failure) => pb::KeyResponse { error: Some(failure.into_error()), ..with(pb::KeyOutcome::Failed) },
+        Ok(OwnerResponse::ScanPage(ScanResult {
+            names,
+            keys_by_tag,
+            unnamed_keys,
+            expiring_keys,
+            records_examined,
+            cursor,
+        })) => {
+            let cursor = cursor.map(|key| Bytes::copy_from_slice(&key.0)).unwrap_or_default();
+            let scanned = pb::ScannedKeys {
+                names,
+                keys_by_tag: keys_by_tag.into(),
+                unnamed: unnamed_keys,
+                expiring: expiring_keys,
+                examined: records_examined,
+                last: cursor,
+            };
+            pb::KeyResponse { scanned: Some(scanned), ..with_outcome(pb::KeyOutcome::Done) }
+        }
+        Ok(OwnerResponse::NotOwner) => with_outcome(pb::KeyOutcome::NotOwner),
+        Ok(OwnerResponse::Conflict) => with_outcome(pb::KeyOutcome::Conflict),
+        Err(failure) => {
+            pb::KeyResponse { error: Some(failure.into_error()), ..with_outcome(pb::KeyOutcome::Failed) }
+        }
     }
 }
 
-pub(super) fn decode_response(response: pb::KeyResponse, expected: Expected) -> Result<Response, Failure> {
+pub(super) fn decode_response(
+    response: pb::KeyResponse,
+    expected: ResponseKind,
+) -> Result<OwnerResponse, Failure> {
     match (response.outcome(), expected) {
-        (pb::KeyOutcome::Done, Expected::Done) => Ok(Response::Done),
-        (pb::KeyOutcome::Done, Expected::Records) => Ok(Response::Records(response.records)),
-        (pb::KeyOutcome::Done, Expected::Scanned) => {
-            let pb::ScannedKeys { names, keys_by_tag, unnamed, expiring, examined, last } =
-                response.scanned.ok_or_else(malformed)?;
-            let keys_by_tag = keys_by_tag.try_into().map_err(|_| malformed())?;
-            Ok(Response::Scanned(Scanned {
+        (pb::KeyOutcome::Done, ResponseKind::Done) => Ok(OwnerResponse::Done),
+        (pb::KeyOutcome::Done, ResponseKind::Records) => Ok(OwnerResponse::Records(response.records)),
+        (pb::KeyOutcome::Done, ResponseKind::ScanPage) => {
+            let pb::ScannedKeys {
                 names,
                 keys_by_tag,
-                unnamed,
-                expiring,
-                examined,
-                last: decode_key(&last),
+                unnamed: unnamed_keys,
+                expiring: expiring_keys,
+                examined: records_examined,
+                last,
+            } = response.scanned.ok_or_else(malformed_message_error)?;
+            let keys_by_tag = keys_by_tag.try_into().map_err(|_| malformed_message_error())?;
+            Ok(OwnerResponse::ScanPage(ScanResult {
+                names,
+                keys_by_tag,
+                unnamed_keys,
+                expiring_keys,
+                records_examined,
+                cursor: decode_key(&last),
             }))
         }
-        (pb::KeyOutcome::NotOwner, _) => Ok(Response::NotOwner),
-        (pb::KeyOutcome::Conflict, _) => Ok(Response::Conflict),
+        (pb::KeyOutcome::NotOwner, _) => Ok(OwnerResponse::NotOwner),
+        (pb::KeyOutcome::Conflict, _) => Ok(OwnerResponse::Conflict),
         (pb::KeyOutcome::Failed | pb::KeyOutcome::Unspecified, _) => {
-            Err(response.error.map_or_else(malformed, Failure::from))
+            Err(response.error.map_or_else(malformed_message_error, Failure::from))
         }
     }
 }

@@ -11,7 +11,7 @@ const INCARNATION_STEP_MAX: u32 = 1 << 14;
 
 /// Stores the wall clock time of this startup, and returns the latest time of any earlier startup, in
 /// milliseconds. The write is synced later, together with the incarnation.
-pub(super) fn latest_start(store: &dyn Store, now_ms: u64) -> Result<u64, StoreError> {
+pub(super) fn record_startup_time(store: &dyn Store, now_ms: u64) -> Result<u64, StoreError> {
     let latest_ms = LatestStart::get(store)?.map_or(0, |latest| latest.0);
     let mut batch = Batch::default();
     LatestStart(now_ms.max(latest_ms)).put(&mut batch);

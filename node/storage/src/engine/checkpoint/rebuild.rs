@@ -7,30 +7,38 @@
 use sojourn_model::session::{DecodeLimits, Liveness, Partition, Session};
 
 use crate::engine::disk::salvage;
-use crate::engine::partition::metadata::Metadata;
+use crate::engine::partition::metadata::PartitionMetadata;
 use crate::store::keys::{RecordKey, StoreKey};
 use crate::store::{Store, StoreError, Tree};
 
 /// The number of records to read per scan.
-const PAGE_ITEMS: usize = 256;
+const RECORDS_PER_PAGE: usize = 256;
 
-pub(super) fn rebuild_metadata(store: &dyn Store, partition: Partition) -> Result<Metadata, StoreError> {
-    let mut metadata = Metadata { recount: true, ..Metadata::default() };
+pub(super) fn rebuild_metadata(
+    store: &dyn Store,
+    partition: Partition,
+) -> Result<PartitionMetadata, StoreError> {
+    let mut metadata = PartitionMetadata { needs_digest_rebuild: true, ..PartitionMetadata::default() };
     let mut after = None;
     loop {
         let range = RecordKey::range(partition, after);
-        let page =
-            salvage::scan(store, Tree::Records, (&range.from, &range.to), RecordKey::BYTES, PAGE_ITEMS)?;
+        let page = salvage::scan(
+            store,
+            Tree::Records,
+            (&range.from, &range.to),
+            RecordKey::BYTES,
+            RECORDS_PER_PAGE,
+        )?;
         if page.is_empty() {
             return Ok(metadata);
         }
-        for (place, state) in page {
-            let key = RecordKey::decode(&place)?.key;
+        for (store_key, state) in page {
+            let key = RecordKey::decode(&store_key)?.key;
             // A corrupt record is counted here, and quarantined later when the digest rebuild reads it.
             let session =
                 state.and_then(|state| Session::decode(&state.into(), &DecodeLimits::default()).ok());
             if session.is_some_and(|session| session.liveness(0) == Liveness::Partial) {
-                metadata.partial.insert(key);
+                metadata.partial_keys.insert(key);
             }
             metadata.digest.records += 1;
             after = Some(key);

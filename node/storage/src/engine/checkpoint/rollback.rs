@@ -11,7 +11,7 @@ use crate::store::{Batch, Store, StoreError, Tree};
 /// A high-water mark of the data on a node's disk. Both numbers survive a power loss, so they decrease only
 /// if the disk is restored from a snapshot.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct DiskMark {
+pub struct DiskWatermark {
     /// The incarnation of the most recent run.
     pub incarnation: u32,
     /// The number of the first log block that is not yet synced. All earlier blocks are synced.
@@ -21,7 +21,7 @@ pub struct DiskMark {
 /// The action that a node must take after it has started from an old disk snapshot. The variants are ordered
 /// by severity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Rollback {
+pub enum RollbackAction {
     /// Catch up from peers, as after any other downtime.
     CatchUp,
     /// Restart with a higher incarnation. A run that the snapshot predates had the current incarnation or a
@@ -36,21 +36,25 @@ pub enum Rollback {
 }
 
 /// The state of the disk at startup, and any rollback that has been detected since.
-pub(in crate::engine) struct Opened {
-    mark: DiskMark,
+pub(in crate::engine) struct RollbackDetector {
+    startup_watermark: DiskWatermark,
     /// Whether the latest time on the disk was older than the tombstone retention period at startup.
     is_outdated: bool,
-    rollback: watch::Sender<Option<Rollback>>,
+    rollback: watch::Sender<Option<RollbackAction>>,
 }
 
-impl Opened {
-    pub(super) fn new(mark: DiskMark, is_outdated: bool, rollback: Option<Rollback>) -> Self {
-        Self { mark, is_outdated, rollback: watch::Sender::new(rollback) }
+impl RollbackDetector {
+    pub(super) fn new(
+        startup_watermark: DiskWatermark,
+        is_outdated: bool,
+        rollback: Option<RollbackAction>,
+    ) -> Self {
+        Self { startup_watermark, is_outdated, rollback: watch::Sender::new(rollback) }
     }
 }
 
 /// The error message for [`RollbackAction::Outdated`], including the remedy.
-const OUTDATED: &str = "it was restored from a snapshot that is older than the tombstone retention period, \
+const OUTDATED_SNAPSHOT_MESSAGE: &str = "it was restored from a snapshot that is older than the tombstone retention period, \
     so it could resurrect deleted keys; empty the data directory and run `sojourn node replace` with this \
     node's name";
 
@@ -58,54 +62,54 @@ const OUTDATED: &str = "it was restored from a snapshot that is older than the t
 /// snapshot is too old.
 ///
 /// The marker is needed because peers now remember the previous run, and will not reveal the rollback again.
-pub(super) fn take_stored_rollback(store: &dyn Store) -> Result<Option<Rollback>, StoreError> {
+pub(super) fn take_stored_rollback(store: &dyn Store) -> Result<Option<RollbackAction>, StoreError> {
     let Some(RestoredSnapshot { is_outdated }) = RestoredSnapshot::get(store)? else { return Ok(None) };
     if is_outdated {
-        return Err(outdated());
+        return Err(outdated_snapshot_error());
     }
     let mut batch = Batch::default();
     batch.remove(Tree::Meta, MetaKey::RestoredSnapshot.encode());
     store.apply(batch)?;
-    Ok(Some(Rollback::CatchUp))
+    Ok(Some(RollbackAction::CatchUp))
 }
 
-fn outdated() -> StoreError {
-    StoreError::Unusable { detail: OUTDATED.into() }
+fn outdated_snapshot_error() -> StoreError {
+    StoreError::Unusable { detail: OUTDATED_SNAPSHOT_MESSAGE.into() }
 }
 
 impl Engine {
     /// Returns the disk's current high-water mark.
     #[must_use]
-    pub fn disk_mark(&self) -> DiskMark {
-        DiskMark { incarnation: self.shared.incarnation, synced_block: self.shared.log.synced_below() }
+    pub fn disk_watermark(&self) -> DiskWatermark {
+        DiskWatermark { incarnation: self.shared.incarnation, synced_block: self.shared.log.synced_below() }
     }
 
     /// Compares the disk's state at startup with the high-water mark that a peer remembers from earlier runs.
     /// If the disk was behind, [`Self::subscribe_rollbacks`] reports a rollback.
-    pub fn compare_with_remembered(&self, remembered: DiskMark) {
-        let opened = &self.shared.opened;
-        if remembered.incarnation <= opened.mark.incarnation
-            && remembered.synced_block <= opened.mark.synced_block
+    pub fn check_for_rollback(&self, remembered: DiskWatermark) {
+        let detector = &self.shared.rollback_detector;
+        if remembered.incarnation <= detector.startup_watermark.incarnation
+            && remembered.synced_block <= detector.startup_watermark.synced_block
         {
             return;
         }
-        let found = Some(if opened.is_outdated {
-            Rollback::Outdated
+        let detected = Some(if detector.is_outdated {
+            RollbackAction::Outdated
         } else if remembered.incarnation >= self.shared.incarnation {
-            Rollback::Restart { known_incarnation: remembered.incarnation }
+            RollbackAction::Restart { known_incarnation: remembered.incarnation }
         } else {
-            Rollback::CatchUp
+            RollbackAction::CatchUp
         });
         // Peers can remember different marks. Keep the most severe action, and notify subscribers only when
         // it escalates.
-        opened.rollback.send_if_modified(|known| std::mem::replace(known, found.max(*known)) < found);
+        detector.rollback.send_if_modified(|known| std::mem::replace(known, detected.max(*known)) < detected);
     }
 
     /// Subscribes to rollback detection. The value is `Some` once this node is known to have started from an
     /// old disk snapshot.
     #[must_use]
-    pub fn rollbacks(&self) -> watch::Receiver<Option<Rollback>> {
-        self.shared.opened.rollback.subscribe()
+    pub fn subscribe_rollbacks(&self) -> watch::Receiver<Option<RollbackAction>> {
+        self.shared.rollback_detector.rollback.subscribe()
     }
 
     /// Persists a rollback marker for the next run. Does nothing if the node only needs to catch up.
@@ -113,19 +117,19 @@ impl Engine {
     /// # Errors
     /// Fails if the disk fails. For [`RollbackAction::Outdated`], it always returns the error with which
     /// every later startup will also fail.
-    pub async fn store_rollback(&self, rollback: Rollback) -> Result<(), EngineError> {
+    pub async fn store_rollback(&self, rollback: RollbackAction) -> Result<(), EngineError> {
         let mut batch = Batch::default();
         match rollback {
-            Rollback::CatchUp => return Ok(()),
-            Rollback::Restart { known_incarnation } => Incarnation(known_incarnation).put(&mut batch),
-            Rollback::Outdated => {}
+            RollbackAction::CatchUp => return Ok(()),
+            RollbackAction::Restart { known_incarnation } => Incarnation(known_incarnation).put(&mut batch),
+            RollbackAction::Outdated => {}
         }
-        let is_outdated = rollback == Rollback::Outdated;
+        let is_outdated = rollback == RollbackAction::Outdated;
         RestoredSnapshot { is_outdated }.put(&mut batch);
-        let stored = self.shared.on_disk(move |shared| {
+        let stored = self.shared.run_store_operation(move |shared| {
             shared.store.apply(batch)?;
             shared.store.sync()?;
-            if is_outdated { Err(outdated()) } else { Ok(()) }
+            if is_outdated { Err(outdated_snapshot_error()) } else { Ok(()) }
         });
         stored.await
     }

@@ -8,16 +8,16 @@ use crate::store::keys::{BlockKey, StoreKey};
 use crate::store::{Batch, Store, StoreError, Tree};
 
 /// The number of blocks to read per scan.
-const PAGE_BLOCKS: usize = 32;
+const BLOCKS_PER_PAGE: usize = 32;
 
 /// A summary of the log that was found on disk at startup.
 pub(super) struct StoredLog {
     /// The size of each readable block in bytes, by block number.
-    pub(super) blocks: BTreeMap<u64, u64>,
+    pub(super) block_sizes: BTreeMap<u64, u64>,
     /// The number to assign to the next block.
-    pub(super) next: u64,
+    pub(super) next_block: u64,
     /// The highest timestamp in any block header.
-    pub(super) hlc: u64,
+    pub(super) highest_hlc: u64,
 }
 
 impl StoredLog {
@@ -26,15 +26,15 @@ impl StoredLog {
     /// If the last block is torn, none of its writes was acknowledged as synced. Peers resend the entries of
     /// any other corrupt block.
     pub(super) fn read(store: &dyn Store) -> Result<Self, StoreError> {
-        let mut log = Self { blocks: BTreeMap::new(), next: 1, hlc: 0 };
-        let mut broken = Batch::default();
+        let mut log = Self { block_sizes: BTreeMap::new(), next_block: 1, highest_hlc: 0 };
+        let mut removals = Batch::default();
         loop {
-            let range = BlockKey::range(log.next, u64::MAX);
+            let range = BlockKey::range(log.next_block, u64::MAX);
             let range = (&*range.from, &*range.to);
-            let page = salvage::scan(store, Tree::Log, range, BlockKey::BYTES, PAGE_BLOCKS)?;
-            let is_last = page.len() < PAGE_BLOCKS;
-            for (place, bytes) in page {
-                let BlockKey(number) = BlockKey::decode(&place)?;
+            let page = salvage::scan(store, Tree::Log, range, BlockKey::BYTES, BLOCKS_PER_PAGE)?;
+            let is_last = page.len() < BLOCKS_PER_PAGE;
+            for (store_key, bytes) in page {
+                let BlockKey(number) = BlockKey::decode(&store_key)?;
                 let size = bytes.as_ref().map_or(0, Vec::len) as u64;
                 let unreadable = || StoreError::Corrupt {
                     place: format!("log block {number}"),
@@ -42,27 +42,27 @@ impl StoredLog {
                 };
                 match bytes.ok_or_else(unreadable).and_then(|bytes| decode_block(number, bytes)) {
                     Ok(block) => {
-                        log.hlc = log.hlc.max(block.hlc);
-                        log.blocks.insert(number, size);
+                        log.highest_hlc = log.highest_hlc.max(block.highest_hlc);
+                        log.block_sizes.insert(number, size);
                     }
                     Err(error) => {
                         sojourn_base::warn!(
                             %error,
                             "dropped an unreadable log block; relying on peers for its entries"
                         );
-                        broken.remove(Tree::Log, place);
+                        removals.remove(Tree::Log, store_key);
                     }
                 }
                 // Advance past corrupt blocks too, so that the scan makes progress and this run does not
                 // reuse their numbers.
-                log.next = number + 1;
+                log.next_block = number + 1;
             }
             if is_last {
                 break;
             }
         }
-        if !broken.changes.is_empty() {
-            store.apply(broken)?;
+        if !removals.changes.is_empty() {
+            store.apply(removals)?;
         }
         Ok(log)
     }

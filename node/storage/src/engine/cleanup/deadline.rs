@@ -11,12 +11,12 @@ impl Shared {
     /// Returns whether the session's retention period has ended on all nodes, so that its record can be
     /// deleted. Always returns `false` while this node's clock is unverified.
     pub(in crate::engine) fn is_removable(&self, session: &Session, now_ms: u64) -> bool {
-        self.is_past(session.retained_until_ms(), now_ms) && self.removal_wall_ms().is_some()
+        self.has_passed_on_all_nodes(session.retained_until_ms(), now_ms) && self.removal_wall_ms().is_some()
     }
 
     /// Returns whether `deadline_ms` has passed on every node's clock, allowing for the maximum clock offset
     /// and a safety margin.
-    pub(super) fn is_past(&self, deadline_ms: u64, now_ms: u64) -> bool {
+    pub(super) fn has_passed_on_all_nodes(&self, deadline_ms: u64, now_ms: u64) -> bool {
         if sojourn_model::injected_bug!(RemovalHasNoMargin) {
             return now_ms > deadline_ms;
         }

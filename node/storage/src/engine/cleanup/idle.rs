@@ -19,7 +19,7 @@ use sojourn_model::command::Command;
 use sojourn_model::session::{Key, Session, SessionView};
 
 use crate::engine::Engine;
-use crate::engine::disk::corrupt;
+use crate::engine::disk::corrupt_record_error;
 use crate::engine::error::EngineError;
 use crate::engine::feeds::KeyFeed;
 use crate::engine::shared::Shared;
@@ -28,7 +28,7 @@ use crate::engine::write::ExecuteOptions;
 impl Engine {
     /// Subscribes to the keys of sessions that have exceeded their idle timeout according to this replica.
     #[must_use]
-    pub fn idle_keys(&self) -> KeyFeed {
+    pub fn subscribe_idle_keys(&self) -> KeyFeed {
         KeyFeed::new(Arc::clone(&self.shared.idle_keys))
     }
 
@@ -41,9 +41,9 @@ impl Engine {
     ///
     /// # Errors
     /// Returns the same errors as [`Engine::read`].
-    pub async fn head(&self, key: Key) -> Result<Option<Bytes>, EngineError> {
+    pub async fn read_session_metadata(&self, key: Key) -> Result<Option<Bytes>, EngineError> {
         let Some(record) = self.read(key).await? else { return Ok(None) };
-        let mut head = self.shared.head(&record.state)?;
+        let mut head = self.shared.decode_session_metadata(&record.state)?;
         if head.idle_timeout_ms() > head.birth.idle_timeout_ms {
             head.complete &= self.shared.idle_since_ms(&head).is_some();
         }
@@ -57,22 +57,24 @@ impl Engine {
     /// # Errors
     /// Returns [`StepError::InvalidArgument`](crate::engine::StepError::InvalidArgument) if any metadata is
     /// malformed, and otherwise the same errors as [`Engine::execute`].
-    pub async fn lapse(&self, key: Key, heads: &[Bytes]) -> Result<bool, EngineError> {
+    pub async fn lapse_if_idle(&self, key: Key, heads: &[Bytes]) -> Result<bool, EngineError> {
         let shared = &self.shared;
         let Some(record) = self.read(key).await? else { return Ok(false) };
-        let mut merged = shared.head(&record.state)?;
+        let mut merged = shared.decode_session_metadata(&record.state)?;
         // Each replica's metadata must show on its own that the session is idle. A partial record may be
         // missing a later touch. Also, a replica whose copy is still live may accept a touch, even if the
         // merged metadata looks idle.
-        let is_certain = |head: &Session| head.complete && shared.idle_since_ms(head).is_some();
-        let mut is_over = is_certain(&merged);
+        let is_certainly_idle = |head: &Session| head.complete && shared.idle_since_ms(head).is_some();
+        let mut is_idle_everywhere = is_certainly_idle(&merged);
         for head in heads {
-            let head = Session::decode(head, &shared.decode)
-                .map_err(|error| EngineError::invalid("head", error.to_string()))?;
-            is_over &= is_certain(&head);
+            let head = Session::decode(head, &shared.decode_limits)
+                .map_err(|error| EngineError::invalid_argument("head", error.to_string()))?;
+            is_idle_everywhere &= is_certainly_idle(&head);
             merged.merge(head);
         }
-        let Some(last_seen_ms) = shared.idle_since_ms(&merged).filter(|_| is_over) else { return Ok(false) };
+        let Some(last_seen_ms) = shared.idle_since_ms(&merged).filter(|_| is_idle_everywhere) else {
+            return Ok(false);
+        };
         let command = Command::Lapse { last_seen_ms };
         let has_ended = self.execute(key, command, &ExecuteOptions::default()).await?.dot.is_some();
         shared.counters.lapsed_sessions.fetch_add(u64::from(has_ended), Ordering::Relaxed);
@@ -81,8 +83,8 @@ impl Engine {
 }
 
 impl Shared {
-    fn head(&self, state: &Bytes) -> Result<Session, EngineError> {
-        Ok(SessionView::open(state, &self.decode).map_err(corrupt)?.head())
+    fn decode_session_metadata(&self, state: &Bytes) -> Result<Session, EngineError> {
+        Ok(SessionView::open(state, &self.decode_limits).map_err(corrupt_record_error)?.without_content())
     }
 
     /// Returns the time of the session's last touch if its idle deadline has passed on every node. Returns
@@ -90,6 +92,26 @@ impl Shared {
     fn idle_since_ms(&self, session: &Session) -> Option<u64> {
         let now_ms = self.removal_wall_ms()?;
         let body = session.body().filter(|_| !session.has_ended())?;
-        self.is_past(session.expires_at_ms(), now_ms).then_some(body.last_seen_ms)
+        self.has_passed_on_all_nodes(session.expires_at_ms(), now_ms).then_some(body.last_seen_ms)
+    }
+}
+
+impl Engine {
+    #[deprecated(note = "renamed to `subscribe_idle_keys`")]
+    #[doc(hidden)]
+    pub fn idle_keys(&self) -> KeyFeed {
+        self.subscribe_idle_keys()
+    }
+
+    #[deprecated(note = "renamed to `read_session_metadata`")]
+    #[doc(hidden)]
+    pub async fn head(&self, key: Key) -> Result<Option<Bytes>, EngineError> {
+        self.read_session_metadata(key).await
+    }
+
+    #[deprecated(note = "renamed to `lapse_if_idle`")]
+    #[doc(hidden)]
+    pub async fn lapse(&self, key: Key, heads: &[Bytes]) -> Result<bool, EngineError> {
+        self.lapse_if_idle(key, heads).await
     }
 }

@@ -31,31 +31,31 @@ use sojourn_model::session::{Key, Partition};
 use crate::engine::Engine;
 use crate::engine::disk::salvage;
 use crate::engine::error::EngineError;
-use crate::engine::partition::idempotency::Window;
+use crate::engine::namespace_usage::UsageByNamespace;
+use crate::engine::partition::idempotency::IdempotencyWindow;
 use crate::engine::partition::metadata;
-use crate::engine::population::Counts;
-use crate::engine::shared::{Cell, Shared};
+use crate::engine::shared::{PartitionCell, Shared};
 use crate::store::keys::{PartitionKey, RecordKey, StoreKey};
 use crate::store::{Batch, StoreError, Tree};
 
 /// The maximum number of records that one batch deletes.
-const PAGE_ITEMS: usize = 256;
+const DELETES_PER_BATCH: usize = 256;
 
 /// The pause between two deletion batches, which leaves the disk time for other work.
-const PAUSE: Duration = Duration::from_millis(5);
+const PAUSE_BETWEEN_BATCHES: Duration = Duration::from_millis(5);
 
 impl Engine {
     /// Returns whether this node stores any data for `partition`. A released partition counts as empty.
     #[must_use]
-    pub fn is_kept(&self, partition: Partition) -> bool {
-        self.shared.cell(partition).is_some_and(|cell| cell.state.lock().is_kept())
+    pub fn has_partition_data(&self, partition: Partition) -> bool {
+        self.shared.partition_cell(partition).is_some_and(|cell| cell.state.lock().has_data())
     }
 
     /// Estimates the total size of a partition's records in bytes. Returns `None` if too few records are
     /// cached for an estimate.
     #[must_use]
-    pub fn record_bytes(&self, partition: Partition) -> Option<u64> {
-        self.shared.cell(partition)?.state.lock().record_bytes()
+    pub fn estimated_record_bytes(&self, partition: Partition) -> Option<u64> {
+        self.shared.partition_cell(partition)?.state.lock().estimated_record_bytes()
     }
 
     /// Drops the given partitions from memory immediately, and deletes their data from disk in the
@@ -63,30 +63,31 @@ impl Engine {
     pub fn release(&self, partitions: Vec<Partition>) {
         let shared = &self.shared;
         for partition in &partitions {
-            let Some(cell) = shared.cell(*partition) else { continue };
-            shared.with(cell, |state| {
+            let Some(cell) = shared.partition_cell(*partition) else { continue };
+            shared.with_partition(cell, |state| {
                 // The partition's entries are appended under this same lock, so they are all in blocks before
                 // `before_block`.
-                let before_block = shared.log.cut();
-                state.release(shared.origin(), before_block, shared.idempotency_window());
+                let before_block = shared.log.start_new_block();
+                state.release(shared.origin(), before_block, shared.new_idempotency_window());
             });
-            shared.population.lock().counted(*partition, Counts::new());
-            shared.ended_cache.forget_partition(*partition, shared.config.partition_count);
-            cell.advanced.notify_waiters();
+            shared.usage_tracker.lock().record_sweep(*partition, UsageByNamespace::new());
+            shared.ended_cache.remove_partition(*partition, shared.config.partition_count);
+            cell.vector_advanced.notify_waiters();
         }
-        shared.jumped();
+        shared.notify_unlogged_advance();
         sojourn_base::info!(
             partitions = partitions.len(),
             "released partitions that have moved to other nodes"
         );
-        shared.spawn("engine released partitions", clear(Arc::clone(shared), partitions));
+        shared
+            .spawn_worker("engine released partitions", run_release_cleanup(Arc::clone(shared), partitions));
     }
 }
 
 /// Deletes the data of released partitions from disk and logs the result. After a failure, the deletion
 /// resumes at the next startup.
-pub(in crate::engine) async fn clear(shared: Arc<Shared>, partitions: Vec<Partition>) {
-    match shared.clear(&partitions).await {
+pub(in crate::engine) async fn run_release_cleanup(shared: Arc<Shared>, partitions: Vec<Partition>) {
+    match shared.delete_released_data(&partitions).await {
         Ok(()) => {
             sojourn_base::info!(
                 partitions = partitions.len(),
@@ -100,109 +101,115 @@ pub(in crate::engine) async fn clear(shared: Arc<Shared>, partitions: Vec<Partit
 }
 
 impl Shared {
-    fn idempotency_window(&self) -> Window {
-        Window::new(self.config.idempotency_items_max, self.config.idempotency_window_ms)
+    fn new_idempotency_window(&self) -> IdempotencyWindow {
+        IdempotencyWindow::new(self.config.idempotency_items_max, self.config.idempotency_window_ms)
     }
 
     /// Returns the released partitions that still have data on disk.
-    pub(in crate::engine) fn uncleared(&self) -> Vec<Partition> {
-        let cells = (0..).map(Partition).zip(&self.cells);
-        let is_left = |(_, cell): &(Partition, &Cell)| cell.state.lock().leftovers().is_some();
-        cells.filter(is_left).map(|(partition, _)| partition).collect()
+    pub(in crate::engine) fn partitions_pending_cleanup(&self) -> Vec<Partition> {
+        let cells = (0..).map(Partition).zip(&self.partition_cells);
+        let needs_cleanup =
+            |(_, cell): &(Partition, &PartitionCell)| cell.state.lock().pending_cleanup().is_some();
+        cells.filter(needs_cleanup).map(|(partition, _)| partition).collect()
     }
 
-    async fn clear(self: &Arc<Self>, partitions: &[Partition]) -> Result<(), EngineError> {
+    async fn delete_released_data(self: &Arc<Self>, partitions: &[Partition]) -> Result<(), EngineError> {
         let mut before_block: BTreeMap<Partition, u64> = BTreeMap::new();
         let mut blocks: BTreeSet<u64> = BTreeSet::new();
         for partition in partitions {
-            let Some(cell) = self.cell(*partition) else { continue };
+            let Some(cell) = self.partition_cell(*partition) else { continue };
             let state = cell.state.lock();
-            let Some(leftovers) = state.leftovers() else { continue };
-            before_block.insert(*partition, leftovers.before_block);
-            blocks.extend(&leftovers.blocks);
+            let Some(pending_cleanup) = state.pending_cleanup() else { continue };
+            before_block.insert(*partition, pending_cleanup.before_block);
+            blocks.extend(&pending_cleanup.blocks);
         }
         // Write the markers first. After a crash, the node must not load a version vector whose records are
         // partly deleted.
-        self.write_markers(&before_block).await?;
+        self.write_release_markers(&before_block).await?;
         for partition in before_block.keys() {
-            while self.remove_some_records(*partition).await? {
-                tokio::time::sleep(PAUSE).await;
+            while self.delete_record_batch(*partition).await? {
+                tokio::time::sleep(PAUSE_BETWEEN_BATCHES).await;
             }
         }
         // The blocks are rewritten in the store, so wait until the log writer has put them there.
         if let Some(last) = blocks.last() {
-            self.log.written(*last).await?;
+            self.log.wait_until_written(*last).await?;
         }
         let before_block = Arc::new(before_block);
         for number in blocks {
-            self.remove_entries(number, Arc::clone(&before_block)).await?;
-            tokio::time::sleep(PAUSE).await;
+            self.delete_entries_from_block(number, Arc::clone(&before_block)).await?;
+            tokio::time::sleep(PAUSE_BETWEEN_BATCHES).await;
         }
         // The markers and the log are stored separately, so sync the log first. If only the markers' deletion
         // survived a power loss, the next startup would replay the entries.
-        self.on_disk(|shared| shared.store.sync_log()).await?;
-        self.remove_markers(&before_block).await
+        self.run_store_operation(|shared| shared.store.sync_log()).await?;
+        self.delete_release_markers(&before_block).await
     }
 
     /// Replaces each partition's metadata on disk with a release marker.
-    async fn write_markers(
+    async fn write_release_markers(
         self: &Arc<Self>,
         before_block: &BTreeMap<Partition, u64>,
     ) -> Result<(), EngineError> {
         let mut batch = Batch::default();
         for (partition, before_block) in before_block {
-            batch.put(Tree::Partitions, PartitionKey(*partition).encode(), metadata::released(*before_block));
+            batch.put(
+                Tree::Partitions,
+                PartitionKey(*partition).encode(),
+                metadata::encode_released_marker(*before_block),
+            );
         }
         // A checkpoint in progress would overwrite the markers. Later checkpoints skip these partitions.
-        let _no_checkpoint = self.checkpoint_gate.lock().await;
-        self.on_disk(move |shared| shared.store.apply(batch)).await
+        let _no_checkpoint = self.checkpoint_lock.lock().await;
+        self.run_store_operation(move |shared| shared.store.apply(batch)).await
     }
 
     /// Deletes one batch of the partition's records from the store. Returns `false` if no records were left.
-    async fn remove_some_records(self: &Arc<Self>, partition: Partition) -> Result<bool, EngineError> {
+    async fn delete_record_batch(self: &Arc<Self>, partition: Partition) -> Result<bool, EngineError> {
         let remove = move |shared: &Self| -> Result<bool, StoreError> {
             let range = RecordKey::range(partition, None);
             let range = (&*range.from, &*range.to);
-            let found = salvage::scan(&*shared.store, Tree::Records, range, RecordKey::BYTES, PAGE_ITEMS)?;
+            let records =
+                salvage::scan(&*shared.store, Tree::Records, range, RecordKey::BYTES, DELETES_PER_BATCH)?;
             let mut batch = Batch::default();
-            for (place, state) in &found {
-                batch.remove(Tree::Records, place.clone());
+            for (store_key, state) in &records {
+                batch.remove(Tree::Records, store_key.clone());
                 // Only a large record can have a delta. An unreadable record has an unknown size, so it may
                 // have one too.
                 if state.as_ref().is_none_or(|state| state.len() >= shared.config.base_bytes_min) {
-                    batch.remove(Tree::Deltas, place.clone());
+                    batch.remove(Tree::Deltas, store_key.clone());
                 }
             }
-            if !found.is_empty() {
+            if !records.is_empty() {
                 shared.store.apply(batch)?;
             }
-            Ok(!found.is_empty())
+            Ok(!records.is_empty())
         };
-        self.on_disk(remove).await
+        self.run_store_operation(remove).await
     }
 
     /// Rewrites log block `number` without the obsolete entries of the released partitions.
-    async fn remove_entries(
+    async fn delete_entries_from_block(
         self: &Arc<Self>,
         number: u64,
         before_block: Arc<BTreeMap<Partition, u64>>,
     ) -> Result<(), EngineError> {
         // Checkpoints delete old blocks, which must not happen while a block is being rewritten.
-        let _no_checkpoint = self.checkpoint_gate.lock().await;
-        self.on_disk(move |shared| {
+        let _no_checkpoint = self.checkpoint_lock.lock().await;
+        self.run_store_operation(move |shared| {
             let count = shared.config.partition_count;
-            let is_left =
+            let is_obsolete =
                 |key: &Key| before_block.get(&key.partition(count)).is_some_and(|before| number < *before);
-            match shared.log.thin_out(&*shared.store, number, |entry| !is_left(&entry.key)) {
+            match shared.log.retain_block_entries(&*shared.store, number, |entry| !is_obsolete(&entry.key)) {
                 // The next startup discards a corrupt block entirely, so its entries cannot be replayed.
                 Err(StoreError::Corrupt { .. }) => Ok(()),
-                done => done,
+                result => result,
             }
         })
         .await
     }
 
-    async fn remove_markers(
+    async fn delete_release_markers(
         self: &Arc<Self>,
         before_block: &BTreeMap<Partition, u64>,
     ) -> Result<(), EngineError> {
@@ -210,11 +217,26 @@ impl Shared {
         for partition in before_block.keys() {
             batch.remove(Tree::Partitions, PartitionKey(*partition).encode());
         }
-        self.on_disk(move |shared| shared.store.apply(batch).and_then(|()| shared.store.sync())).await?;
-        for cell in before_block.keys().filter_map(|partition| self.cell(*partition)) {
-            cell.state.lock().cleared();
-            cell.advanced.notify_waiters();
+        self.run_store_operation(move |shared| shared.store.apply(batch).and_then(|()| shared.store.sync()))
+            .await?;
+        for cell in before_block.keys().filter_map(|partition| self.partition_cell(*partition)) {
+            cell.state.lock().finish_cleanup();
+            cell.vector_advanced.notify_waiters();
         }
         Ok(())
+    }
+}
+
+impl Engine {
+    #[deprecated(note = "renamed to `has_partition_data`")]
+    #[doc(hidden)]
+    pub fn is_kept(&self, partition: Partition) -> bool {
+        self.has_partition_data(partition)
+    }
+
+    #[deprecated(note = "renamed to `estimated_record_bytes`")]
+    #[doc(hidden)]
+    pub fn record_bytes(&self, partition: Partition) -> Option<u64> {
+        self.estimated_record_bytes(partition)
     }
 }

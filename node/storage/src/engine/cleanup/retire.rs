@@ -1,43 +1,43 @@
 //! Removes origins from version vectors once all replicas have agreed to retire them (see
 //! `replication/core/retire`).
 
-use sojourn_model::session::{Partition, Retired, VersionVector};
+use sojourn_model::session::{Partition, RetiredOrigins, VersionVector};
 
 use crate::engine::Engine;
 
 impl Engine {
     /// Returns the origins that have been removed from a partition's version vector.
     #[must_use]
-    pub fn retired(&self, partition: Partition) -> Retired {
+    pub fn retired_origins(&self, partition: Partition) -> RetiredOrigins {
         self.shared
-            .cell(partition)
+            .partition_cell(partition)
             .map(|cell| cell.state.lock().vectors.retired().clone())
             .unwrap_or_default()
     }
 
     /// Removes the origins in `floors` from a partition's version vector. The partition's records must
     /// already contain all writes of those origins.
-    pub fn retire(&self, partition: Partition, mut floors: Retired) {
+    pub fn retire_origins(&self, partition: Partition, mut floors: RetiredOrigins) {
         let shared = &self.shared;
-        let Some(cell) = shared.cell(partition) else { return };
+        let Some(cell) = shared.partition_cell(partition) else { return };
         // A node that started from an old snapshot may be using an incarnation that its peers have retired.
         // Its sequence numbers come from the version vector, so retiring its current origin would make it
         // reuse dots.
-        let own = shared.origin();
-        if floors.contains(own) {
-            floors.remove(own.replica);
+        let local_origin = shared.origin();
+        if floors.contains(local_origin) {
+            floors.remove(local_origin.replica);
         }
-        let has_changed = shared.with(cell, |state| {
-            let has_changed =
-                state.leftovers().is_none() && state.vectors.retire(&floors, self.is_global(partition));
+        let has_changed = shared.with_partition(cell, |state| {
+            let has_changed = state.pending_cleanup().is_none()
+                && state.vectors.retire(&floors, self.is_global_partition(partition));
             if has_changed {
-                state.touch_metadata();
+                state.mark_metadata_changed();
             }
             has_changed
         });
         if has_changed {
-            cell.advanced.notify_waiters();
-            shared.jumped();
+            cell.vector_advanced.notify_waiters();
+            shared.notify_unlogged_advance();
         }
     }
 
@@ -49,13 +49,13 @@ impl Engine {
     /// partition, a retired origin stays in the vector unless the write is known to have been received.
     #[must_use]
     pub fn receipt_vector(&self, partition: Partition, mut vector: VersionVector) -> VersionVector {
-        if let Some(cell) = self.shared.cell(partition) {
-            cell.state.lock().vectors.normalize(&mut vector, self.is_global(partition));
+        if let Some(cell) = self.shared.partition_cell(partition) {
+            cell.state.lock().vectors.normalize(&mut vector, self.is_global_partition(partition));
         }
         vector
     }
 
-    fn is_global(&self, partition: Partition) -> bool {
+    fn is_global_partition(&self, partition: Partition) -> bool {
         partition == Partition::global(self.shared.config.partition_count)
     }
 }

@@ -8,22 +8,22 @@ use bytes::Bytes;
 use sojourn_model::session::{Key, Partition, SessionView};
 
 use crate::engine::error::EngineError;
-use crate::engine::partition::deltas::Changed;
+use crate::engine::namespace_usage::{NamespaceUsage, UsageByNamespace, add_usage};
+use crate::engine::partition::deltas::ChangeScope;
 use crate::engine::partition::{Lookup, PartitionState};
-use crate::engine::population::{Counts, Tally, add};
-use crate::engine::shared::{Cell, Shared};
+use crate::engine::shared::{PartitionCell, Shared};
 
 /// The action that the sweep takes for a record.
-enum Verdict {
+enum SweepAction {
     Keep,
     /// The session has passed its idle deadline here, so ask whether another replica knows of a later touch.
-    Idle,
+    ReportIdle,
     /// Delete the record, because its retention period has ended on every node.
     Remove,
 }
 
 /// The number of records that the sweep reads per page.
-const PAGE_ITEMS: usize = 256;
+const RECORDS_PER_PAGE: usize = 256;
 
 impl Shared {
     /// Scans a partition once, deleting expired records and reporting idle sessions. Also recounts the
@@ -36,92 +36,104 @@ impl Shared {
         partition: Partition,
         began_ms: u64,
     ) -> Result<(), EngineError> {
-        let Some(cell) = self.cell(partition) else { return Ok(()) };
-        let (mut after, mut live) = (None, Counts::new());
-        self.with(cell, PartitionState::begin_key_count);
+        let Some(cell) = self.partition_cell(partition) else { return Ok(()) };
+        let mut after = None;
+        let mut live_usage = UsageByNamespace::new();
+        self.with_partition(cell, PartitionState::begin_filter_rebuild);
         loop {
-            let page = self.scan(partition, after, PAGE_ITEMS).await?;
-            self.with(cell, |state| state.count_keys(&page));
+            let page = self.scan(partition, after, RECORDS_PER_PAGE).await?;
+            self.with_partition(cell, |state| state.add_to_filter_rebuild(&page));
             let Some(now_ms) = self.removal_wall_ms() else { return Ok(()) };
             let now_ms = now_ms.min(began_ms);
             for (key, state) in &page {
-                let Ok(view) = SessionView::open(state, &self.decode) else { continue };
-                match self.judge(&view, now_ms) {
-                    Verdict::Remove => self.remove(cell, *key, now_ms).await?,
-                    Verdict::Idle => self.idle_keys.push(*key),
-                    Verdict::Keep if view.has_ended() => {}
-                    Verdict::Keep => {
-                        let one = Tally { sessions: 1, bytes: state.len() as u64 };
-                        add(&mut live, view.namespace(), one);
+                let Ok(view) = SessionView::open(state, &self.decode_limits) else { continue };
+                match self.choose_sweep_action(&view, now_ms) {
+                    SweepAction::Remove => self.remove_expired_record(cell, *key, now_ms).await?,
+                    SweepAction::ReportIdle => self.idle_keys.push(*key),
+                    SweepAction::Keep if view.has_ended() => {}
+                    SweepAction::Keep => {
+                        let session_usage = NamespaceUsage { sessions: 1, bytes: state.len() as u64 };
+                        add_usage(&mut live_usage, view.namespace(), session_usage);
                     }
                 }
             }
-            match page.last().filter(|_| page.len() == PAGE_ITEMS) {
+            match page.last().filter(|_| page.len() == RECORDS_PER_PAGE) {
                 Some((key, _)) => after = Some(*key),
                 None => break,
             }
         }
-        self.with(cell, PartitionState::end_key_count);
+        self.with_partition(cell, PartitionState::finish_filter_rebuild);
         // Skip the last partition. It is the global partition, which stores principals and policies instead
         // of sessions.
-        if usize::from(partition.0) + 1 < self.cells.len() {
-            self.population.lock().counted(partition, live);
+        if usize::from(partition.0) + 1 < self.partition_cells.len() {
+            self.usage_tracker.lock().record_sweep(partition, live_usage);
         }
         Ok(())
     }
 
-    fn judge(&self, view: &SessionView<'_>, now_ms: u64) -> Verdict {
+    fn choose_sweep_action(&self, view: &SessionView<'_>, now_ms: u64) -> SweepAction {
         let is_revoked_and_swept =
             sojourn_model::injected_bug!(RevokedIsSweptAtOnce) && view.revocation().is_some();
-        if self.is_past(view.head().retained_until_ms(), now_ms) || is_revoked_and_swept {
-            Verdict::Remove
-        } else if view.is_complete() && !view.has_ended() && self.is_past(view.expires_at_ms(), now_ms) {
-            Verdict::Idle
+        if self.has_passed_on_all_nodes(view.without_content().retained_until_ms(), now_ms)
+            || is_revoked_and_swept
+        {
+            SweepAction::Remove
+        } else if view.is_complete()
+            && !view.has_ended()
+            && self.has_passed_on_all_nodes(view.expires_at_ms(), now_ms)
+        {
+            SweepAction::ReportIdle
         } else {
-            Verdict::Keep
+            SweepAction::Keep
         }
     }
 
-    fn is_unended(&self, state: &Bytes) -> bool {
-        SessionView::open(state, &self.decode).is_ok_and(|view| !view.has_ended())
+    fn is_not_revoked_or_lapsed(&self, state: &Bytes) -> bool {
+        SessionView::open(state, &self.decode_limits).is_ok_and(|view| !view.has_ended())
     }
 
     /// Returns the session's expiry time in milliseconds since the Unix epoch, or `None` if it was revoked.
-    fn expired_ms(&self, state: &Bytes) -> Option<u64> {
-        let view = SessionView::open(state, &self.decode).ok()?;
+    fn expiry_time_ms(&self, state: &Bytes) -> Option<u64> {
+        let view = SessionView::open(state, &self.decode_limits).ok()?;
         view.revocation().is_none().then(|| view.expires_at_ms())
     }
 
-    fn is_to_remove(&self, state: &Bytes, now_ms: u64) -> bool {
-        SessionView::open(state, &self.decode)
-            .is_ok_and(|view| matches!(self.judge(&view, now_ms), Verdict::Remove))
+    fn should_remove_record(&self, state: &Bytes, now_ms: u64) -> bool {
+        SessionView::open(state, &self.decode_limits)
+            .is_ok_and(|view| matches!(self.choose_sweep_action(&view, now_ms), SweepAction::Remove))
     }
 
     /// Deletes an expired record. Checks the deadline again under the lock, because a touch of an open-ended
     /// session may have arrived since the scan.
-    async fn remove(self: &Arc<Self>, cell: &Cell, key: Key, now_ms: u64) -> Result<(), EngineError> {
-        self.wait_for_room().await?;
+    async fn remove_expired_record(
+        self: &Arc<Self>,
+        cell: &PartitionCell,
+        key: Key,
+        now_ms: u64,
+    ) -> Result<(), EngineError> {
+        self.wait_for_write_capacity().await?;
         let mut loaded = None;
         loop {
             let remove = |partition: &mut PartitionState| match partition.look_up(&key, loaded.as_ref()) {
-                Lookup::Cold { evictions } => Some(evictions),
+                Lookup::CacheMiss { evictions } => Some(evictions),
                 Lookup::Absent | Lookup::Quarantined => None,
-                Lookup::Held(held) if !self.is_to_remove(&held, now_ms) => None,
-                Lookup::Held(held) => {
-                    partition.replace(key, Some(&held), None, false, Changed::More);
+                Lookup::Found(record) if !self.should_remove_record(&record, now_ms) => None,
+                Lookup::Found(record) => {
+                    partition.replace_record(key, Some(&record), None, false, ChangeScope::WholeRecord);
                     let expired_sessions = &self.counters.expired_sessions;
-                    expired_sessions.fetch_add(u64::from(self.is_unended(&held)), Ordering::Relaxed);
-                    if let Some(expired_ms) = self.expired_ms(&held) {
+                    expired_sessions
+                        .fetch_add(u64::from(self.is_not_revoked_or_lapsed(&record)), Ordering::Relaxed);
+                    if let Some(expired_ms) = self.expiry_time_ms(&record) {
                         // A lapsed session has already lost its content, so prefer the cached state from
                         // before the lapse.
-                        let before = self.ended_cache.get(&key).unwrap_or(held);
-                        self.ended_cache.remember(key, before, Some(expired_ms));
+                        let last_state = self.ended_cache.get(&key).unwrap_or(record);
+                        self.ended_cache.insert(key, last_state, Some(expired_ms));
                     }
                     None
                 }
             };
-            match self.with(cell, remove) {
-                Some(evictions) => loaded = Some(self.load(key, evictions).await?),
+            match self.with_partition(cell, remove) {
+                Some(evictions) => loaded = Some(self.load_record(key, evictions).await?),
                 None => return Ok(()),
             }
         }

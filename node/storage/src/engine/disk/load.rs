@@ -12,96 +12,107 @@ use sojourn_model::session::{DecodeError, Key, Session};
 use tokio::sync::oneshot;
 
 use crate::engine::error::EngineError;
-use crate::engine::partition::deltas::Base;
-use crate::engine::partition::{Loaded, Stored};
+use crate::engine::partition::deltas::DeltaState;
+use crate::engine::partition::{LoadedRecord, StoredRecord};
 use crate::engine::shared::Shared;
 use crate::store::keys::{RecordKey, StoreKey};
 use crate::store::{StoreError, Tree};
 
 /// The maximum number of threads that read records concurrently.
-const READERS_MAX: usize = 8;
+const READER_THREADS_MAX: usize = 8;
 
 /// Another reader thread is started when more than this many reads are queued per running thread.
-const READS_A_READER: usize = 8;
+const QUEUED_READS_PER_THREAD: usize = 8;
 
 /// The record reads that are waiting for a reader thread.
 #[derive(Default)]
-pub(in crate::engine) struct Reads {
-    waiting: VecDeque<(Key, oneshot::Sender<Result<Stored, StoreError>>)>,
-    readers: usize,
+pub(in crate::engine) struct ReadQueue {
+    pending_reads: VecDeque<(Key, oneshot::Sender<Result<StoredRecord, StoreError>>)>,
+    thread_count: usize,
 }
 
-impl Reads {
+impl ReadQueue {
     /// Queues a read. Returns true if the caller must start another reader thread.
-    fn add(&mut self, key: Key, answer: oneshot::Sender<Result<Stored, StoreError>>) -> bool {
-        self.waiting.push_back((key, answer));
-        let is_another_wanted =
-            self.readers < READERS_MAX && self.waiting.len() > READS_A_READER * self.readers;
-        self.readers += usize::from(is_another_wanted);
-        is_another_wanted
+    fn enqueue(
+        &mut self,
+        key: Key,
+        result_sender: oneshot::Sender<Result<StoredRecord, StoreError>>,
+    ) -> bool {
+        self.pending_reads.push_back((key, result_sender));
+        let needs_thread = self.thread_count < READER_THREADS_MAX
+            && self.pending_reads.len() > QUEUED_READS_PER_THREAD * self.thread_count;
+        self.thread_count += usize::from(needs_thread);
+        needs_thread
     }
 }
 
 impl Shared {
     /// Loads a record that is not in memory. `evictions` is the eviction count that `PartitionState::look_up`
     /// returned for the cache miss.
-    pub(in crate::engine) async fn load(
+    pub(in crate::engine) async fn load_record(
         self: &Arc<Self>,
         key: Key,
         evictions: u64,
-    ) -> Result<Loaded, EngineError> {
+    ) -> Result<LoadedRecord, EngineError> {
         self.counters.disk_reads.fetch_add(1, Ordering::Relaxed);
         let (send, receive) = oneshot::channel();
-        if self.reads.lock().add(key, send) {
+        if self.read_queue.lock().enqueue(key, send) {
             let shared = Arc::clone(self);
-            self.env.spawn.blocking(Box::new(move || shared.read_waiting()));
+            self.env.spawn.blocking(Box::new(move || shared.drain_read_queue()));
         }
         let stored = receive.await.map_err(|_| EngineError::not_ready("the storage engine has stopped"))?;
-        Ok(Loaded { key, stored: stored?, evictions })
+        Ok(LoadedRecord { key, stored: stored?, evictions })
     }
 
     /// Serves queued reads until the queue is empty. Blocks on disk I/O.
-    fn read_waiting(&self) {
+    fn drain_read_queue(&self) {
         loop {
-            let (key, answer) = {
-                let mut reads = self.reads.lock();
-                let Some(next) = reads.waiting.pop_front() else {
+            let (key, result_sender) = {
+                let mut reads = self.read_queue.lock();
+                let Some(next) = reads.pending_reads.pop_front() else {
                     // Decrement under the same lock that found the queue empty. Otherwise, a new read could
                     // rely on a thread that is about to exit.
-                    reads.readers -= 1;
+                    reads.thread_count -= 1;
                     return;
                 };
                 next
             };
             // The requester may have been canceled.
-            let _ = answer.send(self.used_disk(self.stored_record(key)));
+            let _ = result_sender.send(self.record_disk_failure(self.read_stored_record(key)));
         }
     }
 
     /// Reads a record from the store and validates it. Blocks on disk I/O.
-    pub(in crate::engine) fn stored_record(&self, key: Key) -> Result<Stored, StoreError> {
-        let found = self.store.get(Tree::Records, &self.place(key).encode());
-        self.intact(key, found.transpose().map(|state| self.with_delta(key, state?.into())))
+    pub(in crate::engine) fn read_stored_record(&self, key: Key) -> Result<StoredRecord, StoreError> {
+        let found = self.store.get(Tree::Records, &self.record_key(key).encode());
+        self.classify_read(
+            key,
+            found.transpose().map(|state| self.validate_and_merge_delta(key, state?.into())),
+        )
     }
 
     /// Validates a record that a scan returned, and merges its delta if it has one. Blocks on disk I/O.
-    pub(in crate::engine) fn scanned_record(&self, key: Key, state: Bytes) -> Result<Stored, StoreError> {
-        self.intact(key, Some(self.with_delta(key, state)))
+    pub(in crate::engine) fn complete_scanned_record(
+        &self,
+        key: Key,
+        state: Bytes,
+    ) -> Result<StoredRecord, StoreError> {
+        self.classify_read(key, Some(self.validate_and_merge_delta(key, state)))
     }
 
-    fn place(&self, key: Key) -> RecordKey {
+    fn record_key(&self, key: Key) -> RecordKey {
         RecordKey { partition: key.partition(self.config.partition_count), key }
     }
 
     /// Converts the result of a store read into a `StoredRecord`, and reports the record if it is corrupt.
-    fn intact(
+    fn classify_read(
         &self,
         key: Key,
-        found: Option<Result<(Bytes, Option<Base>), StoreError>>,
-    ) -> Result<Stored, StoreError> {
+        found: Option<Result<(Bytes, Option<DeltaState>), StoreError>>,
+    ) -> Result<StoredRecord, StoreError> {
         match found {
-            None => Ok(Stored::Nothing),
-            Some(Ok((state, base))) => Ok(Stored::Record(state, base)),
+            None => Ok(StoredRecord::Absent),
+            Some(Ok((state, base))) => Ok(StoredRecord::Intact(state, base)),
             Some(Err(StoreError::Corrupt { detail, .. })) => Ok(self.report_corrupt(key, &detail)),
             Some(Err(error)) => Err(error),
         }
@@ -112,46 +123,50 @@ impl Shared {
     /// A checkpoint may run between reading the record and reading its delta, which makes the result stale.
     /// That race is harmless: as for any read that precedes a checkpoint, the caller sees that the record was
     /// evicted since, and discards the result.
-    fn with_delta(&self, key: Key, state: Bytes) -> Result<(Bytes, Option<Base>), StoreError> {
-        let mut session = Session::decode(&state, &self.decode).map_err(malformed)?;
+    fn validate_and_merge_delta(
+        &self,
+        key: Key,
+        state: Bytes,
+    ) -> Result<(Bytes, Option<DeltaState>), StoreError> {
+        let mut session = Session::decode(&state, &self.decode_limits).map_err(malformed_record_error)?;
         if state.len() < self.config.base_bytes_min {
             return Ok((state, None));
         }
-        let Some(delta) = self.store.get(Tree::Deltas, &self.place(key).encode())? else {
-            return Ok((state, Some(Base::read(None))));
+        let Some(delta) = self.store.get(Tree::Deltas, &self.record_key(key).encode())? else {
+            return Ok((state, Some(DeltaState::from_stored_delta(None))));
         };
-        let delta = Session::decode(&delta.into(), &self.decode).map_err(malformed)?;
-        let base = Base::read(Some(&delta));
+        let delta = Session::decode(&delta.into(), &self.decode_limits).map_err(malformed_record_error)?;
+        let base = DeltaState::from_stored_delta(Some(&delta));
         session.merge(delta);
         Ok((session.encode(), Some(base)))
     }
 
-    fn report_corrupt(&self, key: Key, detail: &str) -> Stored {
+    fn report_corrupt(&self, key: Key, detail: &str) -> StoredRecord {
         if sojourn_model::injected_bug!(CorruptIsAbsent) {
-            return Stored::Nothing;
+            return StoredRecord::Absent;
         }
         self.counters.corrupt_records.fetch_add(1, Ordering::Relaxed);
         sojourn_base::error!(
-            partition = self.place(key).partition.0,
+            partition = self.record_key(key).partition.0,
             detail,
             "found a corrupt record on disk; fetching it from peers"
         );
         self.partial_keys.push(key);
-        Stored::Corrupt
+        StoredRecord::Corrupt
     }
 
     /// Decodes a cached record.
-    pub(in crate::engine) fn decode(&self, state: &Bytes) -> Result<Session, EngineError> {
-        Session::decode(state, &self.decode).map_err(corrupt)
+    pub(in crate::engine) fn decode_record(&self, state: &Bytes) -> Result<Session, EngineError> {
+        Session::decode(state, &self.decode_limits).map_err(corrupt_record_error)
     }
 }
 
 /// Creates the error for a cached record that cannot be decoded, although it was validated when it entered
 /// memory.
-pub(in crate::engine) fn corrupt(error: DecodeError) -> EngineError {
-    EngineError::Store(malformed(error))
+pub(in crate::engine) fn corrupt_record_error(error: DecodeError) -> EngineError {
+    EngineError::Store(malformed_record_error(error))
 }
 
-fn malformed(error: DecodeError) -> StoreError {
+fn malformed_record_error(error: DecodeError) -> StoreError {
     StoreError::Corrupt { place: "a session record".into(), detail: error.to_string() }
 }

@@ -8,8 +8,8 @@
 //! session has ended if a peer reports so, or if a peer that received all the lost writes no longer has the
 //! record.
 
+mod digest_rebuild;
 pub(super) mod load;
-mod recount;
 pub(super) mod salvage;
 
 use std::sync::Arc;
@@ -17,40 +17,40 @@ use std::sync::Arc;
 use crate::engine::error::EngineError;
 use crate::engine::shared::Shared;
 use crate::store::StoreError;
-pub(super) use load::corrupt;
+pub(super) use load::corrupt_record_error;
 
 impl Shared {
     /// Runs `work` on a thread that is allowed to block on disk I/O.
-    pub(in crate::engine) async fn blocking<T: Send + 'static>(
+    pub(in crate::engine) async fn run_blocking<T: Send + 'static>(
         self: &Arc<Self>,
         work: impl FnOnce(&Self) -> T + Send + 'static,
     ) -> Result<T, EngineError> {
         let shared = Arc::clone(self);
-        let worked = self.env.spawn.run_blocking(move || work(&shared)).await;
-        worked.ok_or_else(|| EngineError::not_ready("the storage engine has stopped"))
+        let result = self.env.spawn.run_blocking(move || work(&shared)).await;
+        result.ok_or_else(|| EngineError::not_ready("the storage engine has stopped"))
     }
 
     /// Runs a store operation with [`Self::run_blocking`], and stops all further writes if the disk fails.
     ///
     /// After any failure, even of a read, the disk's contents are unknown. A corrupt value does not count as
     /// a disk failure.
-    pub(in crate::engine) async fn on_disk<T: Send + 'static>(
+    pub(in crate::engine) async fn run_store_operation<T: Send + 'static>(
         self: &Arc<Self>,
         work: impl FnOnce(&Self) -> Result<T, StoreError> + Send + 'static,
     ) -> Result<T, EngineError> {
-        Ok(self.blocking(|shared| shared.used_disk(work(shared))).await??)
+        Ok(self.run_blocking(|shared| shared.record_disk_failure(work(shared))).await??)
     }
 
     /// Marks the log as failed if `result` is a disk failure, and returns `result` unchanged.
     ///
     /// Call this on the thread that accessed the disk. The task that awaits the result may be canceled, and
     /// the failure would then go unnoticed.
-    fn used_disk<T>(&self, worked: Result<T, StoreError>) -> Result<T, StoreError> {
-        if let Err(error) = &worked
-            && error.is_of_disk()
+    fn record_disk_failure<T>(&self, result: Result<T, StoreError>) -> Result<T, StoreError> {
+        if let Err(error) = &result
+            && error.is_disk_failure()
         {
-            self.log.fail(&error.to_string());
+            self.log.mark_failed(&error.to_string());
         }
-        worked
+        result
     }
 }

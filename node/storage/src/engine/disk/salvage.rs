@@ -6,7 +6,7 @@
 use crate::store::{Store, StoreError, Tree};
 
 /// A key and its value. The value is `None` if it is corrupt.
-pub(in crate::engine) type Salvaged = (Vec<u8>, Option<Vec<u8>>);
+pub(in crate::engine) type SalvagedEntry = (Vec<u8>, Option<Vec<u8>>);
 
 /// Scans the keys in `from..to`, and returns up to `items_max` intact entries along with any corrupt entries
 /// that precede them. All keys must be `key_bytes` long.
@@ -16,16 +16,16 @@ pub(in crate::engine) fn scan(
     (from, to): (&[u8], &[u8]),
     key_bytes: usize,
     items_max: usize,
-) -> Result<Vec<Salvaged>, StoreError> {
+) -> Result<Vec<SalvagedEntry>, StoreError> {
     match store.scan(tree, from, to, items_max) {
         Err(StoreError::Corrupt { .. }) => {}
         entries => return Ok(entries?.into_iter().map(|(key, value)| (key, Some(value))).collect()),
     }
     // The range contains a corrupt value. Read one entry at a time to isolate it.
-    let mut found = Vec::new();
+    let mut salvaged = Vec::new();
     let mut from = from.to_vec();
-    let mut intact = 0;
-    while intact < items_max {
+    let mut intact_count = 0;
+    while intact_count < items_max {
         let (key, value) = match store.scan(tree, &from, to, 1) {
             Ok(first) => match first.into_iter().next() {
                 Some((key, value)) => (key, Some(value)),
@@ -34,11 +34,11 @@ pub(in crate::engine) fn scan(
             Err(StoreError::Corrupt { .. }) => (first_corrupt_key(store, tree, &from, key_bytes)?, None),
             Err(error) => return Err(error),
         };
-        intact += usize::from(value.is_some());
+        intact_count += usize::from(value.is_some());
         from = successor(&key);
-        found.push((key, value));
+        salvaged.push((key, value));
     }
-    Ok(found)
+    Ok(salvaged)
 }
 
 /// Finds the first key at or after `from` by binary search. That key's value must be corrupt, which is why a
@@ -52,11 +52,12 @@ fn first_corrupt_key(
     // The bytes after `position` stay at 0xFF, so each probe covers every key that has the candidate prefix.
     let mut key = vec![u8::MAX; key_bytes];
     for position in 0..key_bytes {
-        let (mut low, mut high) = (0, u8::MAX);
+        let mut low = 0;
+        let mut high = u8::MAX;
         while low < high {
             let middle = low + (high - low) / 2;
             key[position] = middle;
-            if has_value_up_to(store, tree, from, &key)? {
+            if has_corrupt_value_up_to(store, tree, from, &key)? {
                 high = middle;
             } else {
                 low = middle + 1;
@@ -68,7 +69,12 @@ fn first_corrupt_key(
 }
 
 /// Returns whether the corrupt value that follows `from` is stored at or before `key`.
-fn has_value_up_to(store: &dyn Store, tree: Tree, from: &[u8], key: &[u8]) -> Result<bool, StoreError> {
+fn has_corrupt_value_up_to(
+    store: &dyn Store,
+    tree: Tree,
+    from: &[u8],
+    key: &[u8],
+) -> Result<bool, StoreError> {
     let to = successor(key);
     if to.as_slice() <= from {
         return Ok(false);
@@ -92,12 +98,12 @@ mod tests {
     use sojourn_base::env::SharedRng;
 
     use super::*;
-    use crate::store::{Batch, SealedStore, SimDisk};
+    use crate::store::{Batch, EncryptedStore, SimDisk};
 
     #[test]
-    fn corrupt_values_are_found_and_passed() {
+    fn scan_reports_corrupt_values_and_continues() {
         let disk = SimDisk::new();
-        let store = SealedStore::open(Arc::new(disk.open()), &[1; 32], &SharedRng::from_seed(1)).unwrap();
+        let store = EncryptedStore::open(Arc::new(disk.open()), &[1; 32], &SharedRng::from_seed(1)).unwrap();
         let keys: Vec<Vec<u8>> = (0u32..40).map(|n| (n * 0x0107_1f03).to_be_bytes().to_vec()).collect();
         let mut batch = Batch::default();
         for key in &keys {
@@ -110,7 +116,7 @@ mod tests {
         }
         let range: (&[u8], &[u8]) = (&[], &[u8::MAX; 5]);
         let found = scan(&store, Tree::Records, range, 4, 100).unwrap();
-        let expected: Vec<Salvaged> = (keys.iter().enumerate())
+        let expected: Vec<SalvagedEntry> = (keys.iter().enumerate())
             .map(|(at, key)| (key.clone(), (!corrupt.contains(&at)).then(|| key.clone())))
             .collect();
         assert!(found == expected);

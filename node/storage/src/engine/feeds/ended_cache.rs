@@ -12,32 +12,32 @@ use sojourn_model::session::{Key, Partition};
 use crate::engine::Engine;
 
 /// The estimated memory overhead of one cached state, in bytes.
-const ENTRY_BYTES: usize = 128;
+const ENTRY_OVERHEAD_BYTES: usize = 128;
 
 /// A size-limited cache of the states that sessions had just before they ended.
 #[derive(Debug)]
-pub(in crate::engine) struct EndedCache {
-    entries: Mutex<Entries>,
+pub(in crate::engine) struct EndedSessionCache {
+    entries: Mutex<EndedSessionEntries>,
     bytes_max: usize,
 }
 
 #[derive(Debug, Default)]
-struct Entries {
-    by_key: BTreeMap<Key, Ended>,
+struct EndedSessionEntries {
+    by_key: BTreeMap<Key, EndedSession>,
     /// Keys with their serial numbers, oldest first. A key that was inserted again also still appears with
     /// its earlier serial numbers.
-    order: VecDeque<(Key, u64)>,
-    added: u64,
+    insertion_order: VecDeque<(Key, u64)>,
+    last_serial: u64,
     bytes: usize,
-    forgotten_ms: u64,
+    expiry_history_start_ms: u64,
 }
 
 #[derive(Debug)]
-struct Ended {
+struct EndedSession {
     state: Bytes,
     /// The session's expiry time, if the sweep deleted its record without a revocation.
     expired_ms: Option<u64>,
-    number: u64,
+    serial: u64,
 }
 
 impl Engine {
@@ -50,46 +50,52 @@ impl Engine {
     /// Returns the cached keys of a partition's sessions that expired and were deleted. Each key comes with
     /// its expiry time, in milliseconds since the Unix epoch.
     #[must_use]
-    pub fn removed(&self, partition: Partition) -> Vec<(Key, u64)> {
-        self.shared.ended_cache.expired(partition, self.shared.config.partition_count)
+    pub fn deleted_expired_sessions(&self, partition: Partition) -> Vec<(Key, u64)> {
+        self.shared.ended_cache.expired_sessions(partition, self.shared.config.partition_count)
     }
 
     /// Returns the time after which `deleted_expired_sessions` is complete, in milliseconds since the Unix
     /// epoch. Sessions that expired at or before this time may be missing from it.
     #[must_use]
-    pub fn removed_unknown_ms(&self) -> u64 {
-        self.shared.ended_cache.forgotten_ms()
+    pub fn expiry_history_start_ms(&self) -> u64 {
+        self.shared.ended_cache.expiry_history_start_ms()
     }
 }
 
-impl EndedCache {
+impl EndedSessionCache {
     /// Creates an empty cache of about `bytes_max` bytes. It has no information on sessions that expired at
-    /// or before `forgotten_ms`.
-    pub(in crate::engine) fn new(bytes_max: usize, forgotten_ms: u64) -> Self {
-        Self { entries: Mutex::new(Entries { forgotten_ms, ..Entries::default() }), bytes_max }
+    /// or before `expiry_history_start_ms`.
+    pub(in crate::engine) fn new(bytes_max: usize, expiry_history_start_ms: u64) -> Self {
+        Self {
+            entries: Mutex::new(EndedSessionEntries {
+                expiry_history_start_ms,
+                ..EndedSessionEntries::default()
+            }),
+            bytes_max,
+        }
     }
 
     /// Caches a session's last state. `expired_ms` is the expiry time if the record is being deleted because
     /// it expired.
-    pub(in crate::engine) fn remember(&self, key: Key, state: Bytes, expired_ms: Option<u64>) {
+    pub(in crate::engine) fn insert(&self, key: Key, state: Bytes, expired_ms: Option<u64>) {
         let mut entries = self.entries.lock();
-        entries.added += 1;
-        let number = entries.added;
-        entries.bytes += state.len() + ENTRY_BYTES;
-        entries.order.push_back((key, number));
-        if let Some(before) = entries.by_key.insert(key, Ended { state, expired_ms, number }) {
-            entries.bytes -= before.state.len() + ENTRY_BYTES;
+        entries.last_serial += 1;
+        let serial = entries.last_serial;
+        entries.bytes += state.len() + ENTRY_OVERHEAD_BYTES;
+        entries.insertion_order.push_back((key, serial));
+        if let Some(replaced) = entries.by_key.insert(key, EndedSession { state, expired_ms, serial }) {
+            entries.bytes -= replaced.state.len() + ENTRY_OVERHEAD_BYTES;
         }
-        while entries.bytes > self.bytes_max && entries.forget_oldest() {}
+        while entries.bytes > self.bytes_max && entries.evict_oldest() {}
     }
 
-    pub(in crate::engine) fn forget_partition(&self, partition: Partition, partition_count: u32) {
+    pub(in crate::engine) fn remove_partition(&self, partition: Partition, partition_count: u32) {
         let mut entries = self.entries.lock();
-        let Entries { by_key, bytes, .. } = &mut *entries;
+        let EndedSessionEntries { by_key, bytes, .. } = &mut *entries;
         by_key.retain(|key, ended| {
-            let stays = key.partition(partition_count) != partition;
-            *bytes -= if stays { 0 } else { ended.state.len() + ENTRY_BYTES };
-            stays
+            let should_keep = key.partition(partition_count) != partition;
+            *bytes -= if should_keep { 0 } else { ended.state.len() + ENTRY_OVERHEAD_BYTES };
+            should_keep
         });
     }
 
@@ -99,30 +105,45 @@ impl EndedCache {
     }
 
     /// Returns the keys and expiry times of the partition's cached sessions that were deleted after expiring.
-    fn expired(&self, partition: Partition, partition_count: u32) -> Vec<(Key, u64)> {
+    fn expired_sessions(&self, partition: Partition, partition_count: u32) -> Vec<(Key, u64)> {
         let entries = self.entries.lock();
         let ended = entries.by_key.iter().filter(|(key, _)| key.partition(partition_count) == partition);
         ended.filter_map(|(key, ended)| Some((*key, ended.expired_ms?))).collect()
     }
 
     /// Returns the time at or before which expired sessions may be missing from the cache.
-    fn forgotten_ms(&self) -> u64 {
-        self.entries.lock().forgotten_ms
+    fn expiry_history_start_ms(&self) -> u64 {
+        self.entries.lock().expiry_history_start_ms
     }
 }
 
-impl Entries {
+impl EndedSessionEntries {
     /// Evicts the oldest insertion. Returns `false` if there is nothing left to evict.
-    fn forget_oldest(&mut self) -> bool {
-        let Some((key, number)) = self.order.pop_front() else { return false };
+    fn evict_oldest(&mut self) -> bool {
+        let Some((key, serial)) = self.insertion_order.pop_front() else { return false };
         // A different serial number means that the key was inserted again later, so its current state stays.
-        if self.by_key.get(&key).is_some_and(|ended| ended.number == number)
+        if self.by_key.get(&key).is_some_and(|ended| ended.serial == serial)
             && let Some(ended) = self.by_key.remove(&key)
         {
-            self.bytes -= ended.state.len() + ENTRY_BYTES;
-            self.forgotten_ms = self.forgotten_ms.max(ended.expired_ms.unwrap_or_default());
+            self.bytes -= ended.state.len() + ENTRY_OVERHEAD_BYTES;
+            self.expiry_history_start_ms =
+                self.expiry_history_start_ms.max(ended.expired_ms.unwrap_or_default());
         }
         true
+    }
+}
+
+impl Engine {
+    #[deprecated(note = "renamed to `deleted_expired_sessions`")]
+    #[doc(hidden)]
+    pub fn removed(&self, partition: Partition) -> Vec<(Key, u64)> {
+        self.deleted_expired_sessions(partition)
+    }
+
+    #[deprecated(note = "renamed to `expiry_history_start_ms`")]
+    #[doc(hidden)]
+    pub fn removed_unknown_ms(&self) -> u64 {
+        self.expiry_history_start_ms()
     }
 }
 
@@ -131,30 +152,30 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_oldest_is_forgotten_first_and_said_to_be() {
-        let cache = EndedCache::new(3 * (ENTRY_BYTES + 10), 5);
+    fn evicts_oldest_state_and_advances_history_start() {
+        let cache = EndedSessionCache::new(3 * (ENTRY_OVERHEAD_BYTES + 10), 5);
         let state = Bytes::from_static(&[7; 10]);
         for number in 1..=3 {
-            cache.remember(Key([number; 16]), state.clone(), Some(u64::from(number) * 100));
+            cache.insert(Key([number; 16]), state.clone(), Some(u64::from(number) * 100));
         }
-        assert_eq!(cache.forgotten_ms(), 5);
-        cache.remember(Key([4; 16]), state.clone(), None);
+        assert_eq!(cache.expiry_history_start_ms(), 5);
+        cache.insert(Key([4; 16]), state.clone(), None);
         assert_eq!((cache.get(&Key([1; 16])), cache.get(&Key([4; 16]))), (None, Some(state.clone())));
-        assert_eq!(cache.forgotten_ms(), 100);
-        let mut expired = cache.expired(Partition(0), 1);
+        assert_eq!(cache.expiry_history_start_ms(), 100);
+        let mut expired = cache.expired_sessions(Partition(0), 1);
         expired.sort_by_key(|(_, at_ms)| *at_ms);
         assert_eq!(expired, [(Key([2; 16]), 200), (Key([3; 16]), 300)]);
     }
 
     #[test]
-    fn the_same_session_again_takes_no_more_room() {
-        let cache = EndedCache::new(2 * (ENTRY_BYTES + 10), 0);
+    fn reinserting_a_session_counts_its_bytes_once() {
+        let cache = EndedSessionCache::new(2 * (ENTRY_OVERHEAD_BYTES + 10), 0);
         for _ in 0..100 {
-            cache.remember(Key([1; 16]), Bytes::from_static(&[7; 10]), None);
+            cache.insert(Key([1; 16]), Bytes::from_static(&[7; 10]), None);
         }
-        assert_eq!(cache.entries.lock().bytes, ENTRY_BYTES + 10);
-        assert!(cache.entries.lock().order.len() <= 100);
-        cache.remember(Key([2; 16]), Bytes::from_static(&[7; 10]), None);
+        assert_eq!(cache.entries.lock().bytes, ENTRY_OVERHEAD_BYTES + 10);
+        assert!(cache.entries.lock().insertion_order.len() <= 100);
+        cache.insert(Key([2; 16]), Bytes::from_static(&[7; 10]), None);
         assert!(cache.get(&Key([1; 16])).is_some());
     }
 }

@@ -8,16 +8,16 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use sojourn_model::session::{Origin, Partition, Retired, VersionVector};
+use sojourn_model::session::{Origin, Partition, RetiredOrigins, VersionVector};
 
 use crate::engine::Engine;
-use crate::engine::log::{EntryView, LogEntry, LogPlace, Run};
+use crate::engine::log::{EntryRun, EntryView, LogEntry, LogPosition};
 use crate::engine::shared::Shared;
 
 /// The next batch of a partition's log entries after a reader's version vector, and the ranges that the
 /// reader must skip.
 #[derive(Debug, Default)]
-pub struct Beyond {
+pub struct UnreadEntries {
     /// The entries in arrival order. Within each origin, their sequence numbers ascend.
     pub entries: Vec<LogEntry>,
     /// For each origin, the sequence number up to which the reader can skip, because those entries were all
@@ -28,10 +28,10 @@ pub struct Beyond {
     pub lost: Vec<(Origin, u64)>,
     /// The partition's retired origins. This is set only if some are new to the reader, and the log has no
     /// more of their entries.
-    pub retired: Option<Retired>,
+    pub retired: Option<RetiredOrigins>,
 }
 
-impl Beyond {
+impl UnreadEntries {
     /// Returns whether the reader is up to date, with nothing to read or skip.
     #[must_use]
     pub fn is_empty(&self) -> bool {
@@ -41,36 +41,40 @@ impl Beyond {
 
 /// The entries that come next after a reader's version vector, as located in the log index.
 #[derive(Default)]
-struct Next {
+struct NextRuns {
     /// For each origin, the next run of consecutive entries within one log block.
-    runs: BTreeMap<Origin, Run>,
+    runs: BTreeMap<Origin, EntryRun>,
     /// The part of the result that is known without reading a log block.
-    beyond: Beyond,
+    unread: UnreadEntries,
 }
 
 impl Engine {
     /// Returns the position after the newest log entry.
     #[must_use]
-    pub fn log_end(&self) -> LogPlace {
-        self.shared.log.end()
+    pub fn log_end(&self) -> LogPosition {
+        self.shared.log.end_position()
     }
 
     /// Returns up to `items_max` entries of any partition that follow `place`, and the position after them.
     /// Returns `None` if `place` is no longer in memory; use [`Self::entries_after_vector`] in that case.
     #[must_use]
-    pub fn log_after(&self, place: LogPlace, items_max: usize) -> Option<(Vec<Arc<LogEntry>>, LogPlace)> {
-        self.shared.log.after(place, items_max)
+    pub fn entries_after_position(
+        &self,
+        place: LogPosition,
+        items_max: usize,
+    ) -> Option<(Vec<Arc<LogEntry>>, LogPosition)> {
+        self.shared.log.entries_after(place, items_max)
     }
 
     /// Waits until the log has an entry after `place`, or until [`Self::unlogged_advance_count`] differs from
     /// `jumps`.
-    pub async fn log_grown(&self, place: LogPlace, jumps: u64) {
+    pub async fn wait_for_log_change(&self, place: LogPosition, jumps: u64) {
         loop {
-            let grown = self.shared.log.grown();
+            let grown = self.shared.log.wait_for_append();
             tokio::pin!(grown);
             // Register before checking, so that an entry appended in between is not missed.
             grown.as_mut().enable();
-            if self.shared.log.end() != place || self.jumps() != jumps {
+            if self.shared.log.end_position() != place || self.unlogged_advance_count() != jumps {
                 return;
             }
             grown.await;
@@ -80,50 +84,56 @@ impl Engine {
     /// Returns how many times a version vector has changed without a log entry since startup. Causes include
     /// transfers from peers, and rejected or skipped entries.
     #[must_use]
-    pub fn jumps(&self) -> u64 {
-        self.shared.jumps.load(Ordering::Acquire)
+    pub fn unlogged_advance_count(&self) -> u64 {
+        self.shared.unlogged_advance_count.load(Ordering::Acquire)
     }
 
     /// Returns a partition's log entries that follow the version vector `after`, reading at most one block.
     ///
     /// Each origin's entries are returned in sequence order, even if they arrived out of order. Origins in
     /// `retired` are skipped, because the reader has finished with them.
-    pub async fn entries_beyond(
+    pub async fn entries_after_vector(
         &self,
         partition: Partition,
         after: &VersionVector,
-        retired: &Retired,
-    ) -> Beyond {
+        retired: &RetiredOrigins,
+    ) -> UnreadEntries {
         let shared = &self.shared;
-        let Next { runs, mut beyond } = shared.next_runs(partition, after, retired);
-        let Some(number) = runs.values().map(|run| run.block).min() else { return beyond };
-        let runs: BTreeMap<_, _> = runs.into_iter().filter(|(_, run)| run.block == number).collect();
-        let count = shared.config.partition_count;
-        if let Some(block) = shared.block(number).await {
+        let NextRuns { runs, mut unread } = shared.find_next_runs(partition, after, retired);
+        let Some(oldest_block) = runs.values().map(|run| run.block).min() else { return unread };
+        let runs: BTreeMap<_, _> = runs.into_iter().filter(|(_, run)| run.block == oldest_block).collect();
+        let partition_count = shared.config.partition_count;
+        if let Some(block) = shared.load_log_block(oldest_block).await {
             let is_next = |entry: &EntryView<'_>| {
-                let run = runs.get(&entry.origin).filter(|_| entry.key.partition(count) == partition);
-                run.is_some_and(|run| (run.first..=run.last).contains(&entry.seq))
+                let run =
+                    runs.get(&entry.origin).filter(|_| entry.key.partition(partition_count) == partition);
+                run.is_some_and(|run| (run.first_seq..=run.last_seq).contains(&entry.seq))
             };
-            beyond.entries = block.entries().filter(is_next).map(EntryView::to_entry).collect();
+            unread.entries = block.entries().filter(is_next).map(EntryView::to_entry).collect();
         }
-        if beyond.entries.is_empty() {
+        if unread.entries.is_empty() {
             // The block was deleted after the index was read, or the disk cannot read it.
-            beyond.lost.extend(runs.into_iter().map(|(origin, run)| (origin, run.last)));
+            unread.lost.extend(runs.into_iter().map(|(origin, run)| (origin, run.last_seq)));
         }
-        beyond
+        unread
     }
 }
 
 impl Shared {
     /// Counts a version vector change that has no log entry, and wakes the log's readers.
-    pub(in crate::engine) fn jumped(&self) {
-        self.jumps.fetch_add(1, Ordering::AcqRel);
-        self.log.tell_followers();
+    pub(in crate::engine) fn notify_unlogged_advance(&self) {
+        self.unlogged_advance_count.fetch_add(1, Ordering::AcqRel);
+        self.log.notify_followers();
     }
 
-    fn next_runs(&self, partition: Partition, after: &VersionVector, retired: &Retired) -> Next {
-        let mut next = Next::default();
-        let Some(cell) = self.cell(partition) else { return next };
+    fn find_next_runs(
+        &self,
+        partition: Partition,
+        after: &VersionVector,
+        retired: &RetiredOrigins,
+    ) -> NextRuns {
+        let mut next = NextRuns::default();
+        let Some(cell) = self.partition_cell(partition) else { return next };
         let state = cell.state.lock();
         let floors = state.vectors.retired();
         let mut merged = retired.clone();
@@ -131,38 +141,81 @@ impl Shared {
         if merged != *retired {
             // The reader does not know that these origins are retired. They are no longer in the version
             // vector, but the log may still have entries from them that the reader has not seen.
-            for origin in
-                state.index.origins().filter(|origin| floors.contains(*origin) && !retired.contains(*origin))
+            for origin in state
+                .log_index
+                .origins()
+                .filter(|origin| floors.contains(*origin) && !retired.contains(*origin))
             {
                 let first = after.get(&origin).saturating_add(1);
-                match state.index.from(&origin, first) {
-                    Some(run) if run.first == first => drop(next.runs.insert(origin, run)),
-                    Some(run) => next.beyond.lost.push((origin, run.first - 1)),
+                match state.log_index.first_run_from(&origin, first) {
+                    Some(run) if run.first_seq == first => drop(next.runs.insert(origin, run)),
+                    Some(run) => next.unread.lost.push((origin, run.first_seq - 1)),
                     None => {}
                 }
             }
             // Report the retirement last, because the reader then stops asking for those origins' entries.
-            if next.runs.is_empty() && next.beyond.lost.is_empty() {
-                next.beyond.retired = Some(floors.clone());
+            if next.runs.is_empty() && next.unread.lost.is_empty() {
+                next.unread.retired = Some(floors.clone());
             }
         }
-        for (origin, held) in &state.vectors.contiguous().dots {
-            let (origin, held, seq) = (*origin, *held, after.get(origin));
-            if held <= seq || origin == Origin::RETIRED || retired.contains(origin) {
+        for (origin, contiguous_seq) in &state.vectors.contiguous().dots {
+            let (origin, contiguous_seq, seq) = (*origin, *contiguous_seq, after.get(origin));
+            if contiguous_seq <= seq || origin == Origin::RETIRED || retired.contains(origin) {
                 continue;
             }
-            let Some(first) = state.vectors.next_held(origin, seq + 1).filter(|first| *first <= held) else {
-                next.beyond.vacant.push((origin, held));
+            let Some(first) =
+                state.vectors.next_received_seq(origin, seq + 1).filter(|first| *first <= contiguous_seq)
+            else {
+                next.unread.vacant.push((origin, contiguous_seq));
                 continue;
             };
-            match state.index.from(&origin, first) {
-                Some(run) if run.first == first => {
-                    next.runs.insert(origin, Run { last: run.last.min(held), ..run });
+            match state.log_index.first_run_from(&origin, first) {
+                Some(run) if run.first_seq == first => {
+                    next.runs.insert(origin, EntryRun { last_seq: run.last_seq.min(contiguous_seq), ..run });
                 }
-                Some(run) => next.beyond.lost.push((origin, held.min(run.first - 1))),
-                None => next.beyond.lost.push((origin, held)),
+                Some(run) => next.unread.lost.push((origin, contiguous_seq.min(run.first_seq - 1))),
+                None => next.unread.lost.push((origin, contiguous_seq)),
             }
         }
         next
+    }
+}
+
+#[deprecated(note = "renamed to `UnreadEntries`")]
+#[doc(hidden)]
+pub type Beyond = UnreadEntries;
+
+impl Engine {
+    #[deprecated(note = "renamed to `entries_after_position`")]
+    #[doc(hidden)]
+    pub fn log_after(
+        &self,
+        place: LogPosition,
+        items_max: usize,
+    ) -> Option<(Vec<Arc<LogEntry>>, LogPosition)> {
+        self.entries_after_position(place, items_max)
+    }
+
+    #[deprecated(note = "renamed to `wait_for_log_change`")]
+    #[doc(hidden)]
+    pub async fn log_grown(&self, place: LogPosition, jumps: u64) {
+        self.wait_for_log_change(place, jumps).await
+    }
+
+    #[deprecated(note = "renamed to `unlogged_advance_count`")]
+    #[doc(hidden)]
+    pub fn jumps(&self) -> u64 {
+        self.unlogged_advance_count()
+    }
+
+    #[deprecated(note = "renamed to `entries_after_vector`")]
+    #[doc(hidden)]
+    pub async fn entries_beyond(
+        &self,
+        partition: Partition,
+        after: &VersionVector,
+        retired: &RetiredOrigins,
+    ) -> UnreadEntries {
+        self.entries_after_vector(partition, after, retired).await
     }
 }

@@ -3,9 +3,14 @@
 
 pub(super) mod commits;
 pub(super) mod ended_cache;
-pub(super) mod keys;
+pub(super) mod key_feed;
 mod log;
 
 pub use commits::CommitFeed;
-pub use keys::KeyFeed;
-pub use log::Beyond;
+pub use key_feed::KeyFeed;
+pub use log::UnreadEntries;
+
+// Former names of the items above.
+#[allow(deprecated, reason = "released paths keep working")]
+#[doc(hidden)]
+pub use self::log::Beyond;

@@ -16,11 +16,11 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::engine::codec::{Malformed, put_bytes, put_number, put_origin};
 
-const VERSION: u8 = 1;
-const ACK: u8 = 1;
+const BLOCK_FORMAT_VERSION: u8 = 1;
+const ACK_FLAG: u8 = 1;
 const CHECKSUM_BYTES: usize = 8;
 /// The memory that a [`LogEntry`] uses in addition to its fragment, in bytes.
-const ENTRY_BYTES: usize = 96;
+const ENTRY_OVERHEAD_BYTES: usize = 96;
 
 /// One write to one session, in the form in which it is logged and replicated.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -50,7 +50,7 @@ impl LogEntry {
     /// Returns the entry's approximate memory usage, in bytes.
     #[must_use]
     pub fn bytes(&self) -> usize {
-        self.view().bytes()
+        self.view().memory_bytes()
     }
 
     /// Returns whether this entry may be sent ahead of bulk data. That applies to revocations, and to writes
@@ -79,18 +79,18 @@ pub(in crate::engine) struct EntryView<'a> {
 impl<'a> EntryView<'a> {
     /// Decodes the entry at the start of `rest`, and advances `rest` past it. Returns `None` if `rest` is
     /// empty or malformed.
-    pub(super) fn take(rest: &mut &'a [u8]) -> Option<Self> {
-        let origin = Origin { replica: ReplicaId(take_number(rest)?), incarnation: take_number(rest)? };
-        let seq = take_number(rest)?;
+    pub(super) fn decode_next(rest: &mut &'a [u8]) -> Option<Self> {
+        let origin = Origin { replica: ReplicaId(read_varint(rest)?), incarnation: read_varint(rest)? };
+        let seq = read_varint(rest)?;
         let key = Key(rest.split_off(..16)?.try_into().ok()?);
-        let ack = rest.split_off_first()? & ACK != 0;
-        let length = take_number(rest)?;
+        let ack = rest.split_off_first()? & ACK_FLAG != 0;
+        let length = read_varint(rest)?;
         Some(Self { origin, seq, key, ack, fragment: rest.split_off(..length)? })
     }
 
     /// Returns the entry's approximate memory usage in bytes, like [`LogEntry::bytes`].
-    pub(in crate::engine) fn bytes(&self) -> usize {
-        self.fragment.len() + ENTRY_BYTES
+    pub(in crate::engine) fn memory_bytes(&self) -> usize {
+        self.fragment.len() + ENTRY_OVERHEAD_BYTES
     }
 
     /// Copies the view into an owned entry, which does not keep the block in memory.
@@ -100,8 +100,8 @@ impl<'a> EntryView<'a> {
     }
 }
 
-fn take_number<T: TryFrom<u64>>(rest: &mut &[u8]) -> Option<T> {
-    varint::take(rest).ok()?.try_into().ok()
+fn read_varint<T: TryFrom<u64>>(rest: &mut &[u8]) -> Option<T> {
+    varint::read_varint(rest).ok()?.try_into().ok()
 }
 
 /// A batch of log entries that are written to disk together.
@@ -113,49 +113,49 @@ pub(in crate::engine) struct Block {
     pub(in crate::engine) number: u64,
     /// The highest timestamp that this node had assigned or seen when the block was closed. It excludes
     /// timestamps that were known by then to come from a wrong clock.
-    pub(in crate::engine) hlc: u64,
-    count: u64,
-    bytes: usize,
+    pub(in crate::engine) highest_hlc: u64,
+    entry_count: u64,
+    memory_bytes: usize,
     encoded: Vec<u8>,
 }
 
 impl std::fmt::Debug for Block {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         // Entries contain user data, which must not appear in logs.
-        write!(f, "Block({}, {} entries)", self.number, self.count)
+        write!(f, "Block({}, {} entries)", self.number, self.entry_count)
     }
 }
 
 impl Block {
-    pub(super) fn new(number: u64, hlc: u64) -> Self {
-        Self { number, hlc, ..Self::default() }
+    pub(super) fn new(number: u64, highest_hlc: u64) -> Self {
+        Self { number, highest_hlc, ..Self::default() }
     }
 
     pub(super) fn push(&mut self, entry: EntryView<'_>) {
         put_origin(&mut self.encoded, entry.origin);
         put_number(&mut self.encoded, entry.seq);
         self.encoded.extend_from_slice(&entry.key.0);
-        self.encoded.push(if entry.ack { ACK } else { 0 });
+        self.encoded.push(if entry.ack { ACK_FLAG } else { 0 });
         put_bytes(&mut self.encoded, entry.fragment);
-        self.count += 1;
-        self.bytes += entry.bytes();
+        self.entry_count += 1;
+        self.memory_bytes += entry.memory_bytes();
     }
 
     /// Returns a copy of this block without spare capacity, and resets `self` to be the next, empty block.
     pub(super) fn close(&mut self) -> Self {
         let closed = self.clone();
         self.encoded.clear();
-        (self.number, self.count, self.bytes) = (self.number + 1, 0, 0);
+        (self.number, self.entry_count, self.memory_bytes) = (self.number + 1, 0, 0);
         closed
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.count == 0
+        self.entry_count == 0
     }
 
     /// Returns the sum of [`LogEntry::bytes`] over all entries in the block.
-    pub(super) fn bytes(&self) -> usize {
-        self.bytes
+    pub(super) fn memory_bytes(&self) -> usize {
+        self.memory_bytes
     }
 
     /// Returns the concatenated encodings of the block's entries.
@@ -166,15 +166,15 @@ impl Block {
     /// Returns the entries in the order in which they were appended.
     pub(in crate::engine) fn entries(&self) -> impl Iterator<Item = EntryView<'_>> {
         let mut rest = &self.encoded[..];
-        std::iter::from_fn(move || EntryView::take(&mut rest))
+        std::iter::from_fn(move || EntryView::decode_next(&mut rest))
     }
 
     pub(in crate::engine) fn encode(&self) -> Vec<u8> {
         // Reserve extra capacity, so that encrypting the block does not reallocate it.
         let mut out = Vec::with_capacity(self.encoded.len() + 64);
-        out.push(VERSION);
-        put_number(&mut out, self.hlc);
-        put_number(&mut out, self.count);
+        out.push(BLOCK_FORMAT_VERSION);
+        put_number(&mut out, self.highest_hlc);
+        put_number(&mut out, self.entry_count);
         out.extend_from_slice(&self.encoded);
         let checksum = xxh3_64_with_seed(&out, self.number);
         out.extend_from_slice(&checksum.to_le_bytes());
@@ -186,13 +186,13 @@ impl Block {
         if xxh3_64_with_seed(body, number).to_le_bytes() != *checksum {
             return Err(Malformed);
         }
-        let mut rest = body.strip_prefix(&[VERSION]).ok_or(Malformed)?;
-        let hlc = take_number(&mut rest).ok_or(Malformed)?;
-        let count = take_number(&mut rest).ok_or(Malformed)?;
-        let mut block = Self { number, hlc, count, bytes: 0, encoded: rest.to_vec() };
+        let mut rest = body.strip_prefix(&[BLOCK_FORMAT_VERSION]).ok_or(Malformed)?;
+        let highest_hlc = read_varint(&mut rest).ok_or(Malformed)?;
+        let entry_count = read_varint(&mut rest).ok_or(Malformed)?;
+        let mut block = Self { number, highest_hlc, entry_count, memory_bytes: 0, encoded: rest.to_vec() };
         // Validate all entries now, so that `entries` cannot stop early on malformed data later.
-        for _ in 0..count {
-            block.bytes += EntryView::take(&mut rest).ok_or(Malformed)?.bytes();
+        for _ in 0..entry_count {
+            block.memory_bytes += EntryView::decode_next(&mut rest).ok_or(Malformed)?.memory_bytes();
         }
         if rest.is_empty() { Ok(block) } else { Err(Malformed) }
     }
@@ -204,7 +204,7 @@ mod tests {
 
     use super::*;
 
-    fn block(number: u64, hlc: u64, entries: &[LogEntry]) -> Block {
+    fn build_block(number: u64, hlc: u64, entries: &[LogEntry]) -> Block {
         let mut block = Block::new(number, hlc);
         entries.iter().for_each(|entry| block.push(entry.view()));
         block
@@ -221,14 +221,14 @@ mod tests {
     proptest! {
         #[test]
         fn round_trip(number: u64, hlc: u64, entries in proptest::collection::vec(entry(), 0..8)) {
-            let block = block(number, hlc, &entries);
+            let block = build_block(number, hlc, &entries);
             prop_assert_eq!(block.entries().map(EntryView::to_entry).collect::<Vec<_>>(), entries);
             prop_assert_eq!(Block::decode(number, &block.encode()), Ok(block));
         }
 
         #[test]
-        fn any_flipped_bit_and_any_cut_is_found(entries in proptest::collection::vec(entry(), 0..4), at: prop::sample::Index) {
-            let bytes = block(7, 1, &entries).encode();
+        fn fuzz_decode_rejects_bit_flips_and_truncation(entries in proptest::collection::vec(entry(), 0..4), at: prop::sample::Index) {
+            let bytes = build_block(7, 1, &entries).encode();
             let bit = at.index(bytes.len() * 8);
             let mut flipped = bytes.clone();
             flipped[bit / 8] ^= 1 << (bit % 8);
@@ -239,13 +239,13 @@ mod tests {
         }
 
         #[test]
-        fn noise_never_panics(noise in proptest::collection::vec(any::<u8>(), 0..200)) {
+        fn fuzz_decoding_random_bytes_never_panics(noise in proptest::collection::vec(any::<u8>(), 0..200)) {
             let _ = Block::decode(1, &noise);
             // Add a valid checksum, so that the random bytes reach the entry decoder.
-            let mut checked = [&[VERSION][..], &noise].concat();
+            let mut checked = [&[BLOCK_FORMAT_VERSION][..], &noise].concat();
             checked.extend(xxh3_64_with_seed(&checked, 1).to_le_bytes());
             if let Ok(block) = Block::decode(1, &checked) {
-                prop_assert_eq!(block.entries().count() as u64, block.count);
+                prop_assert_eq!(block.entries().count() as u64, block.entry_count);
             }
         }
     }

@@ -7,85 +7,95 @@ use sojourn_model::session::{Dot, Origin};
 
 /// Consecutive entries of one origin that are stored in the same block, in sequence order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::engine) struct Run {
-    pub(in crate::engine) first: u64,
-    pub(in crate::engine) last: u64,
+pub(in crate::engine) struct EntryRun {
+    pub(in crate::engine) first_seq: u64,
+    pub(in crate::engine) last_seq: u64,
     pub(in crate::engine) block: u64,
 }
 
 /// The maximum number of entries in an `IndexSpan`, chosen so that a span occupies 64 bytes.
-const SPAN_ENTRIES: usize = 23;
+const SPAN_ENTRIES_MAX: usize = 23;
 
 /// The block numbers of consecutive entries of one origin.
 ///
 /// The log contains millions of entries, and two entries of a partition rarely share a block. To save memory,
 /// each entry stores only a 16-bit offset from `base_block`.
 #[derive(Debug)]
-struct Span {
-    first: u64,
-    block: u64,
+struct IndexSpan {
+    first_seq: u64,
+    base_block: u64,
     /// The number of entries in the span, which is at least 1.
-    count: u8,
+    entry_count: u8,
     /// Whether the span's first entry was appended after the entry with the preceding sequence number.
     is_in_order: bool,
     /// Each entry's block number minus `base_block`. The offsets never decrease.
-    distances: [u16; SPAN_ENTRIES],
+    block_offsets: [u16; SPAN_ENTRIES_MAX],
 }
 
-impl Span {
-    fn last(&self) -> u64 {
-        self.first + u64::from(self.count - 1)
+impl IndexSpan {
+    fn last_seq(&self) -> u64 {
+        self.first_seq + u64::from(self.entry_count - 1)
     }
 
     /// Returns the sequence number and block number of each entry.
     fn entries(&self) -> impl Iterator<Item = (u64, u64)> {
-        let blocks = self.distances.iter().map(|distance| self.block + u64::from(*distance));
-        (self.first..=self.last()).zip(blocks)
+        let blocks = self.block_offsets.iter().map(|distance| self.base_block + u64::from(*distance));
+        (self.first_seq..=self.last_seq()).zip(blocks)
     }
 
     /// Appends an entry to the span. Returns false if the entry needs a new span.
-    fn push(&mut self, seq: u64, block: u64) -> bool {
-        let count = usize::from(self.count);
-        let distance = block.checked_sub(self.block).and_then(|distance| u16::try_from(distance).ok());
-        let follows = count < SPAN_ENTRIES && self.last() + 1 == seq;
-        let Some(distance) = distance.filter(|it| follows && *it >= self.distances[count - 1]) else {
+    fn try_push(&mut self, seq: u64, block: u64) -> bool {
+        let count = usize::from(self.entry_count);
+        let distance = block.checked_sub(self.base_block).and_then(|distance| u16::try_from(distance).ok());
+        let follows = count < SPAN_ENTRIES_MAX && self.last_seq() + 1 == seq;
+        let Some(distance) = distance.filter(|it| follows && *it >= self.block_offsets[count - 1]) else {
             return false;
         };
-        self.distances[count] = distance;
-        self.count += 1;
+        self.block_offsets[count] = distance;
+        self.entry_count += 1;
         true
     }
 
     /// Drops the entries in blocks before `block`. Returns false if the span is now empty.
-    fn keep_from(&mut self, block: u64) -> bool {
-        let gone = self.entries().take_while(|(_, held_in)| *held_in < block).count();
-        self.distances.copy_within(gone.., 0);
-        self.first = self.first.saturating_add(gone as u64);
-        self.count -= gone as u8;
-        self.count > 0
+    fn retain_from_block(&mut self, block: u64) -> bool {
+        let dropped_count = self.entries().take_while(|(_, entry_block)| *entry_block < block).count();
+        self.block_offsets.copy_within(dropped_count.., 0);
+        self.first_seq = self.first_seq.saturating_add(dropped_count as u64);
+        self.entry_count -= dropped_count as u8;
+        self.entry_count > 0
     }
 }
 
 /// Maps the dots of a partition's log entries to block numbers. Each origin's spans are sorted and disjoint.
 #[derive(Debug, Default)]
-pub(in crate::engine) struct Index {
-    spans: BTreeMap<Origin, VecDeque<Span>>,
+pub(in crate::engine) struct LogIndex {
+    spans: BTreeMap<Origin, VecDeque<IndexSpan>>,
 }
 
-impl Index {
+impl LogIndex {
     /// Records that the entry `dot` is in `block`. If the entry is already indexed, its first block is kept.
-    pub(in crate::engine) fn add(&mut self, dot: Dot, block: u64) {
+    pub(in crate::engine) fn add(&mut self, dot: Dot, base_block: u64) {
         let spans = self.spans.entry(dot.origin).or_default();
-        let is_before = |span: &Span| span.first <= dot.seq;
+        let is_before = |span: &IndexSpan| span.first_seq <= dot.seq;
         // Fast path: an entry almost always follows the newest one.
         let at =
             if spans.back().is_none_or(is_before) { spans.len() } else { spans.partition_point(is_before) };
-        let before = at.checked_sub(1).and_then(|before| spans.get_mut(before));
-        let is_in_order = before.as_ref().is_some_and(|before| before.last() == dot.seq.wrapping_sub(1));
-        if !before.is_some_and(|before| dot.seq <= before.last() || before.push(dot.seq, block)) {
+        let previous_span = at.checked_sub(1).and_then(|previous_span| spans.get_mut(previous_span));
+        let is_in_order = previous_span
+            .as_ref()
+            .is_some_and(|previous_span| previous_span.last_seq() == dot.seq.wrapping_sub(1));
+        if !previous_span.is_some_and(|previous_span| {
+            dot.seq <= previous_span.last_seq() || previous_span.try_push(dot.seq, base_block)
+        }) {
             spans.insert(
                 at,
-                Span { first: dot.seq, block, count: 1, is_in_order, distances: [0; SPAN_ENTRIES] },
+                IndexSpan {
+                    first_seq: dot.seq,
+                    base_block,
+                    entry_count: 1,
+                    is_in_order,
+                    block_offsets: [0; SPAN_ENTRIES_MAX],
+                },
             );
         }
     }
@@ -98,25 +108,27 @@ impl Index {
     }
 
     /// Returns the runs of `origin`'s entries whose sequence numbers are `seq` or higher.
-    fn runs(&self, origin: &Origin, seq: u64) -> impl Iterator<Item = Run> {
-        let spans =
-            self.spans.get(origin).map(|spans| spans.range(spans.partition_point(|it| it.last() < seq)..));
+    fn runs(&self, origin: &Origin, seq: u64) -> impl Iterator<Item = EntryRun> {
+        let spans = self
+            .spans
+            .get(origin)
+            .map(|spans| spans.range(spans.partition_point(|it| it.last_seq() < seq)..));
         let entries = spans.into_iter().flatten().flat_map(|span| {
-            span.entries().map(|(seq, block)| (seq, block, span.is_in_order || seq > span.first))
+            span.entries().map(|(seq, block)| (seq, block, span.is_in_order || seq > span.first_seq))
         });
-        let mut entries = entries.skip_while(move |(held, ..)| *held < seq).peekable();
+        let mut entries = entries.skip_while(move |(entry_seq, ..)| *entry_seq < seq).peekable();
         std::iter::from_fn(move || {
-            let (first, block, _) = entries.next()?;
-            let mut last = first;
-            while entries.next_if(|next| *next == (last + 1, block, true)).is_some() {
-                last += 1;
+            let (first_seq, block, _) = entries.next()?;
+            let mut last_seq = first_seq;
+            while entries.next_if(|next| *next == (last_seq + 1, block, true)).is_some() {
+                last_seq += 1;
             }
-            Some(Run { first, last, block })
+            Some(EntryRun { first_seq, last_seq, block })
         })
     }
 
     /// Returns the first run of `origin`'s entries whose sequence numbers are `seq` or higher.
-    pub(in crate::engine) fn from(&self, origin: &Origin, seq: u64) -> Option<Run> {
+    pub(in crate::engine) fn first_run_from(&self, origin: &Origin, seq: u64) -> Option<EntryRun> {
         self.runs(origin, seq).next()
     }
 
@@ -126,15 +138,15 @@ impl Index {
     }
 
     /// Returns the numbers of all blocks that contain indexed entries, newest first.
-    pub(in crate::engine) fn newest_blocks(&self) -> impl Iterator<Item = u64> + use<> {
-        let entries = self.spans.values().flatten().flat_map(Span::entries);
+    pub(in crate::engine) fn blocks_newest_first(&self) -> impl Iterator<Item = u64> + use<> {
+        let entries = self.spans.values().flatten().flat_map(IndexSpan::entries);
         entries.map(|(_, block)| block).collect::<BTreeSet<u64>>().into_iter().rev()
     }
 
     /// Drops the entries in blocks before `block`, after the log has been truncated.
-    pub(in crate::engine) fn forget_before(&mut self, block: u64) {
+    pub(in crate::engine) fn remove_before_block(&mut self, block: u64) {
         self.spans.retain(|_, spans| {
-            spans.retain_mut(|span| span.keep_from(block));
+            spans.retain_mut(|span| span.retain_from_block(block));
             spans.shrink_to_fit();
             !spans.is_empty()
         });
@@ -150,53 +162,54 @@ mod tests {
 
     const ORIGIN: Origin = Origin { replica: ReplicaId(1), incarnation: 1 };
 
-    fn add(index: &mut Index, seq: u64, block: u64) {
+    fn add(index: &mut LogIndex, seq: u64, block: u64) {
         index.add(Dot { origin: ORIGIN, seq }, block);
     }
 
     #[test]
-    fn runs_stop_at_a_hole_and_go_on_once_it_is_filled() {
-        let mut index = Index::default();
+    fn runs_skip_a_gap_until_it_is_filled() {
+        let mut index = LogIndex::default();
         for (seq, block) in [(1, 1), (2, 1), (5, 1), (3, 2)] {
             add(&mut index, seq, block);
         }
-        assert_eq!(index.from(&ORIGIN, 4).map(|run| run.first), Some(5));
+        assert_eq!(index.first_run_from(&ORIGIN, 4).map(|run| run.first_seq), Some(5));
         add(&mut index, 4, 3);
-        let blocks: Vec<_> = index.runs(&ORIGIN, 2).map(|run| (run.first, run.last, run.block)).collect();
+        let blocks: Vec<_> =
+            index.runs(&ORIGIN, 2).map(|run| (run.first_seq, run.last_seq, run.block)).collect();
         assert_eq!(blocks, [(2, 2, 1), (3, 3, 2), (4, 4, 3), (5, 5, 1)]);
     }
 
     #[test]
-    fn dropped_blocks_leave_a_hole_at_the_start() {
-        let mut index = Index::default();
+    fn truncation_removes_the_oldest_entries() {
+        let mut index = LogIndex::default();
         for seq in 1..=6 {
             add(&mut index, seq, seq / 3);
         }
-        index.forget_before(1);
-        let from = |seq| index.from(&ORIGIN, seq).map(|run| (run.first, run.last));
+        index.remove_before_block(1);
+        let from = |seq| index.first_run_from(&ORIGIN, seq).map(|run| (run.first_seq, run.last_seq));
         assert_eq!((from(1), from(4), from(7)), (Some((3, 5)), Some((4, 5)), None));
     }
 
     proptest! {
         #[test]
-        fn each_entry_is_found_in_the_block_that_it_came_in_first(
+        fn entry_maps_to_the_first_block_it_was_added_in(
             steps in prop::collection::vec((
                 prop::option::weighted(0.05, 1..300_u64),
                 prop_oneof![30 => 0..3_u64, 1 => 65_500..65_600_u64],
                 prop::option::weighted(0.02, 0..40_u64),
             ), 0..200),
         ) {
-            let (mut index, mut model, mut seq, mut block) = (Index::default(), BTreeMap::new(), 0, 0);
+            let (mut index, mut model, mut seq, mut block) = (LogIndex::default(), BTreeMap::new(), 0, 0);
             for (jump, later, kept) in steps {
                 (seq, block) = (jump.unwrap_or(seq + 1), block + later);
                 add(&mut index, seq, block);
                 model.entry(seq).or_insert(block);
                 if let Some(oldest) = kept.map(|kept| block.saturating_sub(kept)) {
-                    index.forget_before(oldest);
+                    index.remove_before_block(oldest);
                     model.retain(|_, block| *block >= oldest);
                 }
             }
-            let found = index.runs(&ORIGIN, 0).flat_map(|run| (run.first..=run.last).map(move |seq| (seq, run.block)));
+            let found = index.runs(&ORIGIN, 0).flat_map(|run| (run.first_seq..=run.last_seq).map(move |seq| (seq, run.block)));
             prop_assert_eq!(found.collect::<Vec<_>>(), Vec::from_iter(model));
         }
     }

@@ -6,7 +6,7 @@
 
 mod block;
 mod index;
-mod place;
+mod position;
 mod writer;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -17,8 +17,13 @@ use tokio::sync::{Notify, watch};
 
 pub use block::LogEntry;
 pub(super) use block::{Block, EntryView};
-pub(super) use index::{Index, Run};
-pub use place::LogPlace;
+pub(super) use index::{EntryRun, LogIndex};
+pub use position::LogPosition;
+
+// Former names of the items above.
+#[allow(deprecated, reason = "released paths keep working")]
+#[doc(hidden)]
+pub use self::position::LogPlace;
 
 use super::EngineConfig;
 use crate::engine::error::EngineError;
@@ -27,44 +32,44 @@ use crate::store::{Store, StoreError, Tree};
 
 /// The number of closed blocks that wakes the writer when no caller is waiting and the sync interval has not
 /// elapsed. Blocks are batched because each wakeup costs two thread switches.
-const DUE_BLOCKS: usize = 4;
+const WRITER_WAKE_BLOCKS: usize = 4;
 
 /// The log writer's progress, which waiting callers watch.
 #[derive(Debug, Clone, Default)]
-struct Progress {
+struct WriterProgress {
     /// All blocks with a lower number have been written to the store.
-    written: u64,
+    written_below: u64,
     /// All blocks with a lower number have been synced to disk.
-    synced: u64,
-    failed: Option<Arc<str>>,
+    synced_below: u64,
+    failure_reason: Option<Arc<str>>,
 }
 
 /// The log's mutable state, which one mutex protects.
 #[derive(Debug)]
-struct Blocks {
-    open: Block,
-    closed: VecDeque<Arc<Block>>,
+struct LogState {
+    open_block: Block,
+    write_queue: VecDeque<Arc<Block>>,
     /// Recently closed blocks by number, which are cached until they exceed the memory limit.
-    recent: BTreeMap<u64, Arc<Block>>,
+    recent_blocks: BTreeMap<u64, Arc<Block>>,
     recent_bytes: usize,
     /// The total size of the entries that are not yet written to the store, in bytes.
     pending_bytes: usize,
     /// The size of each block in the store in bytes, by block number.
-    on_disk: BTreeMap<u64, u64>,
+    stored_block_sizes: BTreeMap<u64, u64>,
     disk_bytes: u64,
     /// The total bytes written to the store since startup.
     written_bytes: u64,
-    write_wanted: bool,
-    sync_wanted: bool,
-    failed: bool,
+    write_requested: bool,
+    sync_requested: bool,
+    has_failed: bool,
 }
 
 /// A node's replication log, which contains the entries of all its partitions.
 pub(super) struct Log {
-    blocks: Mutex<Blocks>,
-    progress: watch::Sender<Progress>,
-    wake: Notify,
-    grown: Notify,
+    state: Mutex<LogState>,
+    progress: watch::Sender<WriterProgress>,
+    writer_wakeup: Notify,
+    entry_appended: Notify,
     block_bytes_max: usize,
     pending_bytes_max: usize,
     memory_bytes_max: usize,
@@ -74,27 +79,33 @@ pub(super) struct Log {
 impl Log {
     /// Creates a log that continues after the blocks that are already on disk. `on_disk` maps their numbers
     /// to their sizes in bytes.
-    pub(super) fn new(config: &EngineConfig, on_disk: BTreeMap<u64, u64>, next: u64, hlc: u64) -> Self {
-        let progress = Progress { written: next, synced: next, failed: None };
-        let disk_bytes = on_disk.values().sum();
-        let blocks = Blocks {
-            open: Block::new(next, hlc),
-            closed: VecDeque::new(),
-            recent: BTreeMap::new(),
+    pub(super) fn new(
+        config: &EngineConfig,
+        stored_block_sizes: BTreeMap<u64, u64>,
+        next_block: u64,
+        hlc: u64,
+    ) -> Self {
+        let progress =
+            WriterProgress { written_below: next_block, synced_below: next_block, failure_reason: None };
+        let disk_bytes = stored_block_sizes.values().sum();
+        let blocks = LogState {
+            open_block: Block::new(next_block, hlc),
+            write_queue: VecDeque::new(),
+            recent_blocks: BTreeMap::new(),
             recent_bytes: 0,
             pending_bytes: 0,
-            on_disk,
+            stored_block_sizes,
             disk_bytes,
             written_bytes: 0,
-            write_wanted: false,
-            sync_wanted: false,
-            failed: false,
+            write_requested: false,
+            sync_requested: false,
+            has_failed: false,
         };
         Self {
-            blocks: Mutex::new(blocks),
+            state: Mutex::new(blocks),
             progress: watch::Sender::new(progress),
-            wake: Notify::new(),
-            grown: Notify::new(),
+            writer_wakeup: Notify::new(),
+            entry_appended: Notify::new(),
             block_bytes_max: config.block_bytes_max,
             pending_bytes_max: config.log_pending_bytes_max,
             memory_bytes_max: config.log_memory_bytes_max,
@@ -107,68 +118,68 @@ impl Log {
     /// Timestamps above `hlc_max` came from a wrong clock, and are not carried forward into later block
     /// headers. Otherwise, every restart would wait for the wall clock to reach such a timestamp.
     pub(super) fn append(&self, entry: EntryView<'_>, hlc: u64, hlc_max: u64) -> Result<u64, EngineError> {
-        let mut blocks = self.blocks.lock();
-        if blocks.failed {
-            return Err(self.failure());
+        let mut blocks = self.state.lock();
+        if blocks.has_failed {
+            return Err(self.failure_error());
         }
-        if blocks.open.hlc > hlc_max && hlc <= hlc_max {
+        if blocks.open_block.highest_hlc > hlc_max && hlc <= hlc_max {
             // The open block may contain a write with the too-high timestamp. Close it with its header
             // intact, and lower only the next block's timestamp.
-            self.close(&mut blocks);
-            blocks.open.hlc = hlc;
+            self.close_open_block(&mut blocks);
+            blocks.open_block.highest_hlc = hlc;
         }
-        let bytes = entry.bytes();
-        blocks.open.push(entry);
+        let bytes = entry.memory_bytes();
+        blocks.open_block.push(entry);
         blocks.pending_bytes += bytes;
-        blocks.open.hlc = blocks.open.hlc.max(hlc);
-        let number = blocks.open.number;
-        let is_full = blocks.open.bytes() >= self.block_bytes_max;
+        blocks.open_block.highest_hlc = blocks.open_block.highest_hlc.max(hlc);
+        let number = blocks.open_block.number;
+        let is_full = blocks.open_block.memory_bytes() >= self.block_bytes_max;
         if is_full {
-            self.close(&mut blocks);
+            self.close_open_block(&mut blocks);
         }
-        let is_due = is_full && blocks.closed.len() >= DUE_BLOCKS;
+        let should_wake_writer = is_full && blocks.write_queue.len() >= WRITER_WAKE_BLOCKS;
         drop(blocks);
-        if is_due {
-            self.wake.notify_one();
+        if should_wake_writer {
+            self.writer_wakeup.notify_one();
         }
-        self.grown.notify_waiters();
+        self.entry_appended.notify_waiters();
         Ok(number)
     }
 
     /// Closes the open block unless it is empty, and returns the number of the block that receives the next
     /// entry.
-    pub(super) fn cut(&self) -> u64 {
-        let mut blocks = self.blocks.lock();
-        self.close(&mut blocks);
-        blocks.open.number
+    pub(super) fn start_new_block(&self) -> u64 {
+        let mut blocks = self.state.lock();
+        self.close_open_block(&mut blocks);
+        blocks.open_block.number
     }
 
-    fn close(&self, blocks: &mut Blocks) {
-        if blocks.open.is_empty() {
+    fn close_open_block(&self, blocks: &mut LogState) {
+        if blocks.open_block.is_empty() {
             return;
         }
-        let block = Arc::new(blocks.open.close());
-        blocks.recent_bytes += block.bytes();
-        blocks.recent.insert(block.number, Arc::clone(&block));
-        blocks.closed.push_back(block);
+        let block = Arc::new(blocks.open_block.close());
+        blocks.recent_bytes += block.memory_bytes();
+        blocks.recent_blocks.insert(block.number, Arc::clone(&block));
+        blocks.write_queue.push_back(block);
     }
 
     /// Applies backpressure by waiting until the size of the unwritten entries is below its limit.
-    pub(super) async fn wait_for_room(&self) -> Result<(), EngineError> {
-        if self.has_room() {
+    pub(super) async fn wait_for_capacity(&self) -> Result<(), EngineError> {
+        if self.has_capacity() {
             return Ok(());
         }
         let mut progress = self.progress.subscribe();
         loop {
             // Mark the progress as seen before checking the capacity, so that a write that completes in
             // between still wakes `changed`.
-            if let Some(failed) = &progress.borrow_and_update().failed {
+            if let Some(failed) = &progress.borrow_and_update().failure_reason {
                 return Err(EngineError::not_ready(failed.as_ref()));
             }
-            if self.has_room() {
+            if self.has_capacity() {
                 return Ok(());
             }
-            self.wake.notify_one();
+            self.writer_wakeup.notify_one();
             if progress.changed().await.is_err() {
                 return Err(EngineError::not_ready("the storage engine has stopped"));
             }
@@ -176,108 +187,113 @@ impl Log {
     }
 
     /// Returns whether the log has not failed and the size of its unwritten entries is below the limit.
-    pub(super) fn has_room(&self) -> bool {
-        let blocks = self.blocks.lock();
-        !blocks.failed && blocks.pending_bytes < self.pending_bytes_max
+    pub(super) fn has_capacity(&self) -> bool {
+        let blocks = self.state.lock();
+        !blocks.has_failed && blocks.pending_bytes < self.pending_bytes_max
     }
 
     /// Waits until `block` is synced to disk.
-    pub(super) async fn synced(&self, block: u64) -> Result<(), EngineError> {
-        self.wait(block, true).await
+    pub(super) async fn wait_until_synced(&self, block: u64) -> Result<(), EngineError> {
+        self.wait_for_block(block, true).await
     }
 
     /// Returns the number of the first block that is not yet synced to disk.
     pub(super) fn synced_below(&self) -> u64 {
-        self.progress.borrow().synced
+        self.progress.borrow().synced_below
     }
 
     /// Waits until `block` is written to the store, though not necessarily synced.
-    pub(super) async fn written(&self, block: u64) -> Result<(), EngineError> {
-        self.wait(block, false).await
+    pub(super) async fn wait_until_written(&self, block: u64) -> Result<(), EngineError> {
+        self.wait_for_block(block, false).await
     }
 
-    async fn wait(&self, block: u64, sync: bool) -> Result<(), EngineError> {
-        let is_reached =
-            |progress: &Progress| (if sync { progress.synced } else { progress.written }) > block;
+    async fn wait_for_block(&self, block: u64, sync: bool) -> Result<(), EngineError> {
+        let is_reached = |progress: &WriterProgress| {
+            (if sync { progress.synced_below } else { progress.written_below }) > block
+        };
         let mut progress = self.progress.subscribe();
         if !is_reached(&progress.borrow()) {
-            let mut blocks = self.blocks.lock();
-            blocks.sync_wanted |= sync;
-            blocks.write_wanted = true;
+            let mut blocks = self.state.lock();
+            blocks.sync_requested |= sync;
+            blocks.write_requested = true;
             drop(blocks);
-            self.wake.notify_one();
+            self.writer_wakeup.notify_one();
         }
-        let reached = progress.wait_for(|now| now.failed.is_some() || is_reached(now)).await;
+        let reached = progress.wait_for(|now| now.failure_reason.is_some() || is_reached(now)).await;
         match reached {
             // A block that reached the disk before the log failed still counts as a success.
             Ok(now) if is_reached(&now) => Ok(()),
-            Ok(now) => {
-                Err(EngineError::not_ready(now.failed.as_deref().unwrap_or("the replication log has failed")))
-            }
+            Ok(now) => Err(EngineError::not_ready(
+                now.failure_reason.as_deref().unwrap_or("the replication log has failed"),
+            )),
             Err(_) => Err(EngineError::not_ready("the storage engine has stopped")),
         }
     }
 
     /// Returns the number of the newest block that contains entries. If the log is empty, this is the number
     /// that precedes the open block's.
-    pub(super) fn newest(&self) -> Option<u64> {
-        let blocks = self.blocks.lock();
-        if blocks.open.is_empty() { blocks.open.number.checked_sub(1) } else { Some(blocks.open.number) }
+    pub(super) fn newest_block(&self) -> Option<u64> {
+        let blocks = self.state.lock();
+        if blocks.open_block.is_empty() {
+            blocks.open_block.number.checked_sub(1)
+        } else {
+            Some(blocks.open_block.number)
+        }
     }
 
     /// Waits until the writer has work to do before the next sync interval.
-    pub(super) async fn woken(&self) {
-        self.wake.notified().await;
+    pub(super) async fn wait_for_work(&self) {
+        self.writer_wakeup.notified().await;
     }
 
     /// Stops all writing permanently. After a failed write or sync, the disk's contents cannot be trusted.
-    pub(super) fn fail(&self, detail: &str) {
-        self.blocks.lock().failed = true;
+    pub(super) fn mark_failed(&self, detail: &str) {
+        self.state.lock().has_failed = true;
         self.progress.send_modify(|progress| {
-            progress.failed.get_or_insert_with(|| detail.into());
+            progress.failure_reason.get_or_insert_with(|| detail.into());
         });
     }
 
     /// Returns a not-ready error with the reason if the log has failed.
-    pub(super) fn health(&self) -> Result<(), EngineError> {
-        match &self.progress.borrow().failed {
+    pub(super) fn check_health(&self) -> Result<(), EngineError> {
+        match &self.progress.borrow().failure_reason {
             Some(detail) => Err(EngineError::not_ready(detail.as_ref())),
             None => Ok(()),
         }
     }
 
     /// Waits until the log fails or is shut down.
-    pub(super) async fn failed(&self) {
+    pub(super) async fn wait_for_failure(&self) {
         // The sender lives as long as the log.
-        let _ = self.progress.subscribe().wait_for(|progress| progress.failed.is_some()).await;
+        let _ = self.progress.subscribe().wait_for(|progress| progress.failure_reason.is_some()).await;
     }
 
-    fn failure(&self) -> EngineError {
-        self.health().err().unwrap_or_else(|| EngineError::not_ready("the replication log has failed"))
+    fn failure_error(&self) -> EngineError {
+        self.check_health().err().unwrap_or_else(|| EngineError::not_ready("the replication log has failed"))
     }
 
     /// Returns the block with this number if it is still in memory.
-    pub(super) fn in_memory(&self, number: u64) -> Option<Arc<Block>> {
-        let blocks = self.blocks.lock();
-        if number == blocks.open.number {
-            return Some(Arc::new(blocks.open.clone()));
+    pub(super) fn cached_block(&self, number: u64) -> Option<Arc<Block>> {
+        let blocks = self.state.lock();
+        if number == blocks.open_block.number {
+            return Some(Arc::new(blocks.open_block.clone()));
         }
-        blocks.recent.get(&number).cloned()
+        blocks.recent_blocks.get(&number).cloned()
     }
 
     /// Returns the total bytes written to disk since startup.
     pub(super) fn written_bytes(&self) -> u64 {
-        self.blocks.lock().written_bytes
+        self.state.lock().written_bytes
     }
 
     /// Returns whether the log exceeds its size limit on disk. A checkpoint allows it to be truncated.
     pub(super) fn is_too_large(&self) -> bool {
-        self.blocks.lock().disk_bytes > self.disk_bytes_max
+        self.state.lock().disk_bytes > self.disk_bytes_max
     }
 
     /// Returns the log's size on disk and the size of its unwritten entries, both in bytes.
-    pub(super) fn sizes(&self) -> (u64, usize) {
-        let blocks = self.blocks.lock();
+    pub(super) fn disk_and_pending_bytes(&self) -> (u64, usize) {
+        let blocks = self.state.lock();
         (blocks.disk_bytes, blocks.pending_bytes)
     }
 }

@@ -9,31 +9,31 @@ use sojourn_model::session::{Key, Origin};
 use super::PartitionState;
 
 /// The memory that a cached record uses in addition to its encoded state, in bytes.
-pub(in crate::engine) const SLOT_BYTES: usize = 96;
+pub(in crate::engine) const SLOT_OVERHEAD_BYTES: usize = 96;
 
 /// The maximum number of slots that one eviction attempt examines.
 pub(in crate::engine) const EVICTION_STEPS_MAX: usize = 16;
 
 /// The cache entry for one record.
 #[derive(Debug, Default)]
-pub(super) struct Slot {
+pub(super) struct CacheSlot {
     /// The encoded record, or `None` if the record does not exist. The store may still contain a removed
     /// record until the next checkpoint.
     pub(super) state: Option<Bytes>,
     /// Whether the slot has changes that are not yet in the store, and therefore must not be evicted.
-    pub(super) pinned: bool,
+    pub(super) is_pinned: bool,
     /// Whether the next checkpoint must write this record.
-    pub(super) dirty: bool,
+    pub(super) is_dirty: bool,
     /// Whether the record was accessed since the eviction cursor last passed it.
-    pub(super) used: bool,
+    pub(super) is_recently_used: bool,
     /// Whether the digest still lacks this record's hash. Hashing is postponed for records that are large or
     /// change repeatedly, because the digest is not needed after every change.
-    pub(super) unhashed: bool,
+    pub(super) is_unhashed: bool,
 }
 
-impl Slot {
-    pub(super) fn bytes(&self) -> usize {
-        SLOT_BYTES + self.state.as_ref().map_or(0, Bytes::len)
+impl CacheSlot {
+    pub(super) fn memory_bytes(&self) -> usize {
+        SLOT_OVERHEAD_BYTES + self.state.as_ref().map_or(0, Bytes::len)
     }
 }
 
@@ -42,23 +42,23 @@ impl PartitionState {
     ///
     /// Records that the current checkpoint is writing do not count as dirty. If they did, large records could
     /// use up the dirty limit while they are written, and checkpoints would run back to back.
-    pub(in crate::engine) fn bytes(&self) -> (usize, usize) {
+    pub(in crate::engine) fn cached_and_dirty_bytes(&self) -> (usize, usize) {
         (self.slots_bytes, self.dirty_bytes)
     }
 
     /// Returns whether the store contains records that are not cached.
-    pub(in crate::engine) fn is_cold(&self) -> bool {
-        self.digest.records > self.cached
+    pub(in crate::engine) fn has_uncached_records(&self) -> bool {
+        self.digest.records > self.cached_count
     }
 
     /// Returns the number of records that have been evicted so far.
-    pub(in crate::engine) fn evictions(&self) -> u64 {
-        self.evicted.count()
+    pub(in crate::engine) fn eviction_count(&self) -> u64 {
+        self.eviction_history.count()
     }
 
     /// Returns whether a record in the key range `(after, end]` may have been evicted since the eviction
     /// count was `evictions`.
-    pub(in crate::engine) fn may_be_evicted(
+    pub(in crate::engine) fn may_have_evicted_in_range(
         &self,
         after: Option<Key>,
         end: Option<Key>,
@@ -66,7 +66,7 @@ impl PartitionState {
     ) -> bool {
         let is_within =
             |key: &Key| after.is_none_or(|after| *key > after) && end.is_none_or(|end| *key <= end);
-        self.evicted.any_since(evictions, is_within)
+        self.eviction_history.may_have_evicted_since(evictions, is_within)
     }
 
     pub(in crate::engine) fn prefetch_slot(&self, key: &Key) {
@@ -76,55 +76,60 @@ impl PartitionState {
     /// Prefetches the partition state that every write from `origin` updates, except the record itself, into
     /// the CPU cache.
     pub(in crate::engine) fn prefetch_write(&self, origin: &Origin) {
-        self.index.prefetch(origin);
+        self.log_index.prefetch(origin);
         // `black_box` keeps the compiler from removing these reads, whose only purpose is to load the cache
         // lines.
-        black_box((self.last_given(origin), self.bytes(), self.digest.records, self.first_block));
+        black_box((
+            self.last_assigned_seq(origin),
+            self.cached_and_dirty_bytes(),
+            self.digest.records,
+            self.oldest_dirty_block,
+        ));
     }
 
     /// Adds a slot to the cache. `key` must not have a slot yet.
-    pub(super) fn insert(&mut self, key: Key, slot: Slot) {
-        self.slots_bytes += slot.bytes();
-        self.cached += u64::from(slot.state.is_some());
+    pub(super) fn insert_slot(&mut self, key: Key, slot: CacheSlot) {
+        self.slots_bytes += slot.memory_bytes();
+        self.cached_count += u64::from(slot.state.is_some());
         self.slots.get_or_insert_with(key, || slot);
     }
 
-    fn forget(&mut self, slot: &Slot) {
-        self.slots_bytes -= slot.bytes();
-        self.cached -= u64::from(slot.state.is_some());
+    fn subtract_slot_from_totals(&mut self, slot: &CacheSlot) {
+        self.slots_bytes -= slot.memory_bytes();
+        self.cached_count -= u64::from(slot.state.is_some());
     }
 
     /// Tries to evict one record with the CLOCK algorithm, examining at most `EVICTION_STEPS_MAX` slots.
     /// Returns the number of bytes freed.
-    pub(in crate::engine) fn evict(&mut self) -> usize {
+    pub(in crate::engine) fn evict_one(&mut self) -> usize {
         let mut victim = None;
-        let mut hand = None;
-        for (key, slot) in self.slots.after_mut(self.hand).take(EVICTION_STEPS_MAX) {
-            hand = Some(*key);
+        let mut cursor = None;
+        for (key, slot) in self.slots.iter_mut_after(self.eviction_cursor).take(EVICTION_STEPS_MAX) {
+            cursor = Some(*key);
             // A recently used slot gets a second chance: its flag is cleared, and the next pass can evict it.
-            if !slot.pinned && !std::mem::take(&mut slot.used) {
+            if !slot.is_pinned && !std::mem::take(&mut slot.is_recently_used) {
                 victim = Some(*key);
                 break;
             }
         }
-        self.hand = hand;
-        victim.map_or(0, |key| self.drop_slot(&key))
+        self.eviction_cursor = cursor;
+        victim.map_or(0, |key| self.evict_slot(&key))
     }
 
-    pub(super) fn drop_slot(&mut self, key: &Key) -> usize {
+    pub(super) fn evict_slot(&mut self, key: &Key) -> usize {
         let Some(slot) = self.slots.remove(key) else { return 0 };
-        self.forget(&slot);
-        self.deltas.forget(key);
-        self.evicted.add(*key);
-        slot.bytes()
+        self.subtract_slot_from_totals(&slot);
+        self.deltas.remove(key);
+        self.eviction_history.add(*key);
+        slot.memory_bytes()
     }
 
     /// Returns the cached records whose keys are greater than `after`, in key order. A state of `None` means
     /// that the record does not exist, even if the store still contains it.
-    pub(in crate::engine) fn cached_after(
+    pub(in crate::engine) fn cached_records_after(
         &self,
         after: Option<Key>,
     ) -> impl Iterator<Item = (Key, Option<Bytes>)> + '_ {
-        self.slots.after(after).map(|(key, slot)| (*key, slot.state.clone()))
+        self.slots.iter_after(after).map(|(key, slot)| (*key, slot.state.clone()))
     }
 }

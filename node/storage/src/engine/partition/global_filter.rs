@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use bytes::Bytes;
-use sojourn_model::session::epoch::ends_any;
+use sojourn_model::session::epoch::ends_any_session;
 use sojourn_model::session::{DecodeLimits, Key};
 
 /// The size of the Bloom filter in 64-bit words (1 MiB). With logouts from a million principals since
@@ -19,14 +19,14 @@ const FILTER_WORDS: usize = 1 << 17;
 
 /// The number of revision counters. Records are mapped to counters by hash, so several records share each
 /// counter.
-const REVISIONS: usize = 1 << 10;
+const REVISION_COUNTERS: usize = 1 << 10;
 
 /// A lock-free summary of the global partition, which shows whether a record may contain logouts or may have
 /// changed.
 #[derive(Debug)]
 pub struct GlobalFilter {
     /// A Bloom filter of the records that contain logouts or are incomplete.
-    ending: Vec<AtomicU64>,
+    logout_bloom: Vec<AtomicU64>,
     /// Whether all records that were on disk at startup have been added to the filter.
     is_complete: AtomicBool,
     revisions: Vec<AtomicU64>,
@@ -35,7 +35,11 @@ pub struct GlobalFilter {
 impl Default for GlobalFilter {
     fn default() -> Self {
         let zeros = |count| std::iter::repeat_with(AtomicU64::default).take(count).collect();
-        Self { ending: zeros(FILTER_WORDS), is_complete: AtomicBool::new(false), revisions: zeros(REVISIONS) }
+        Self {
+            logout_bloom: zeros(FILTER_WORDS),
+            is_complete: AtomicBool::new(false),
+            revisions: zeros(REVISION_COUNTERS),
+        }
     }
 }
 
@@ -43,19 +47,19 @@ impl GlobalFilter {
     /// Returns whether the record at `key` may contain a logout. If this returns false, the record does not
     /// exist or ends no sessions.
     pub fn may_end_sessions(&self, key: &Key) -> bool {
-        let (word, bits) = self.bits(key);
+        let (word, bits) = self.word_and_mask(key);
         !self.is_complete.load(SeqCst) || word.load(SeqCst) & bits == bits
     }
 
     /// Returns a counter that increases whenever the record at `key` changes. It can also increase when other
     /// records change.
     pub fn revision(&self, key: &Key) -> u64 {
-        self.revisions[hash(key) % REVISIONS].load(SeqCst)
+        self.revisions[hash(key) % REVISION_COUNTERS].load(SeqCst)
     }
 
     /// Adds a scanned or changed record to the Bloom filter if it contains a logout or cannot be decoded.
-    pub(super) fn add(&self, key: &Key, state: &Bytes) {
-        if !matches!(ends_any(state, &DecodeLimits::default()), Ok(false))
+    pub(super) fn add_record(&self, key: &Key, state: &Bytes) {
+        if !matches!(ends_any_session(state, &DecodeLimits::default()), Ok(false))
             && !sojourn_model::injected_bug!(FilterMissesLogouts)
         {
             self.add_key(key);
@@ -63,35 +67,35 @@ impl GlobalFilter {
     }
 
     /// Adds an incomplete record to the Bloom filter, because its missing writes may include a logout.
-    pub(super) fn add_missing(&self, key: &Key) {
+    pub(super) fn add_incomplete_record(&self, key: &Key) {
         self.add_key(key);
-        self.changed(key);
+        self.bump_revision(key);
     }
 
-    pub(super) fn changed(&self, key: &Key) {
-        self.revisions[hash(key) % REVISIONS].fetch_add(1, SeqCst);
+    pub(super) fn bump_revision(&self, key: &Key) {
+        self.revisions[hash(key) % REVISION_COUNTERS].fetch_add(1, SeqCst);
     }
 
     /// Increments every revision counter. This is needed when the partition drops all of its records.
-    pub(super) fn all_changed(&self) {
+    pub(super) fn bump_all_revisions(&self) {
         for revision in &self.revisions {
             revision.fetch_add(1, SeqCst);
         }
     }
 
     /// Marks the filter as covering all records, so that it can start ruling keys out.
-    pub(super) fn complete(&self) {
+    pub(super) fn mark_complete(&self) {
         self.is_complete.store(true, SeqCst);
     }
 
     fn add_key(&self, key: &Key) {
-        let (word, bits) = self.bits(key);
+        let (word, bits) = self.word_and_mask(key);
         word.fetch_or(bits, SeqCst);
     }
 
-    fn bits(&self, key: &Key) -> (&AtomicU64, u64) {
+    fn word_and_mask(&self, key: &Key) -> (&AtomicU64, u64) {
         let bits = key.0[8..11].iter().fold(0, |bits, byte| bits | 1 << (byte % 64));
-        (&self.ending[hash(key) % FILTER_WORDS], bits)
+        (&self.logout_bloom[hash(key) % FILTER_WORDS], bits)
     }
 }
 
@@ -109,22 +113,22 @@ mod tests {
     }
 
     #[test]
-    fn no_record_is_ruled_out_before_all_were_seen_and_never_one_in_doubt() {
+    fn rules_out_keys_only_when_complete_and_never_incomplete_records() {
         let filter = GlobalFilter::default();
-        (0..1_000).for_each(|number| filter.add_missing(&key(number)));
-        filter.add(&key(1_000), &Bytes::from_static(b"malformed"));
+        (0..1_000).for_each(|number| filter.add_incomplete_record(&key(number)));
+        filter.add_record(&key(1_000), &Bytes::from_static(b"malformed"));
         let may_end = || (0..5_000).filter(|number| filter.may_end_sessions(&key(*number)));
         assert_eq!(may_end().count(), 5_000);
-        filter.complete();
+        filter.mark_complete();
         assert!(may_end().eq(0..=1_000));
     }
 
     #[test]
-    fn each_change_of_a_record_gives_another_revision() {
+    fn every_change_increments_the_revision() {
         let filter = GlobalFilter::default();
-        filter.changed(&key(1));
-        filter.add_missing(&key(1));
-        filter.all_changed();
+        filter.bump_revision(&key(1));
+        filter.add_incomplete_record(&key(1));
+        filter.bump_all_revisions();
         assert_eq!((filter.revision(&key(1)), filter.revision(&key(2))), (3, 1));
     }
 }

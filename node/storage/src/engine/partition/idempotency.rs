@@ -10,7 +10,7 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_128_with_seed};
 
 /// The outcome of a write, which is saved so that a retry gets the same response as the original request.
 #[derive(Debug, Clone)]
-pub(in crate::engine) struct Outcome {
+pub(in crate::engine) struct WriteOutcome {
     pub(in crate::engine) reply: Reply,
     pub(in crate::engine) dot: Option<Dot>,
     /// The log block that a `SYNCED` retry waits for.
@@ -20,15 +20,15 @@ pub(in crate::engine) struct Outcome {
 /// A compact form of `WriteOutcome`. The common case, a logged create or update, is stored without a heap
 /// allocation.
 #[derive(Debug)]
-enum Kept {
+enum CompactOutcome {
     Logged { is_created: bool, replica: ReplicaId, incarnation: u32, seq: u64, block: u64 },
-    Other(Box<Outcome>),
+    Other(Box<WriteOutcome>),
 }
 
-impl Kept {
-    fn new(outcome: Outcome) -> Self {
+impl CompactOutcome {
+    fn new(outcome: WriteOutcome) -> Self {
         match outcome {
-            Outcome { reply: Reply::Created | Reply::Updated, dot: Some(dot), block: Some(block) } => {
+            WriteOutcome { reply: Reply::Created | Reply::Updated, dot: Some(dot), block: Some(block) } => {
                 let Dot { origin: Origin { replica, incarnation }, seq } = dot;
                 Self::Logged { is_created: outcome.reply == Reply::Created, replica, incarnation, seq, block }
             }
@@ -36,9 +36,9 @@ impl Kept {
         }
     }
 
-    fn outcome(&self) -> Outcome {
+    fn to_outcome(&self) -> WriteOutcome {
         match *self {
-            Self::Logged { is_created, replica, incarnation, seq, block } => Outcome {
+            Self::Logged { is_created, replica, incarnation, seq, block } => WriteOutcome {
                 reply: if is_created { Reply::Created } else { Reply::Updated },
                 dot: Some(Dot { origin: Origin { replica, incarnation }, seq }),
                 block: Some(block),
@@ -49,10 +49,10 @@ impl Kept {
 }
 
 #[derive(Debug)]
-struct Item {
-    call: u128,
-    since_ms: u64,
-    kept: Kept,
+struct WindowEntry {
+    request_hash: u128,
+    recorded_at_ms: u64,
+    outcome: CompactOutcome,
 }
 
 /// The outcomes of a partition's recent idempotent writes, limited by count and by age.
@@ -60,67 +60,90 @@ struct Item {
 /// Each entry stores a hash instead of the idempotency key, so the count limit also bounds the memory, at
 /// about 60 bytes per entry.
 #[derive(Debug)]
-pub(in crate::engine) struct Window {
+pub(in crate::engine) struct IdempotencyWindow {
     /// The remembered writes, oldest first.
-    items: VecDeque<Item>,
+    entries: VecDeque<WindowEntry>,
     /// The serial number of the oldest entry. Serial numbers wrap around.
-    first: u32,
+    oldest_serial: u32,
     /// The entries' serial numbers, indexed by request hash.
     ///
     /// The table is never iterated, so its order cannot affect determinism. Deliberate hash collisions cost
     /// at most one comparison per entry.
-    numbers: HashTable<u32>,
-    items_max: usize,
+    serials_by_hash: HashTable<u32>,
+    entries_max: usize,
     age_max_ms: u64,
 }
 
-impl Window {
-    pub(in crate::engine) fn new(items_max: usize, age_max_ms: u64) -> Self {
-        Self { items: VecDeque::new(), first: 0, numbers: HashTable::new(), items_max, age_max_ms }
+impl IdempotencyWindow {
+    pub(in crate::engine) fn new(entries_max: usize, age_max_ms: u64) -> Self {
+        Self {
+            entries: VecDeque::new(),
+            oldest_serial: 0,
+            serials_by_hash: HashTable::new(),
+            entries_max,
+            age_max_ms,
+        }
     }
 
     /// Returns the hash that identifies a request by its session key and idempotency key.
-    pub(in crate::engine) fn call(key: &Key, idempotency_key: &[u8]) -> u128 {
+    pub(in crate::engine) fn hash_request(key: &Key, idempotency_key: &[u8]) -> u128 {
         xxh3_128_with_seed(idempotency_key, xxh3_64(&key.0))
     }
 
     /// Returns the outcome of the original request with this hash, if it is still remembered.
-    pub(in crate::engine) fn find(&mut self, call: u128, now_ms: u64) -> Option<Outcome> {
-        self.forget_old(now_ms);
-        let item = |number: &u32| self.items.get(number.wrapping_sub(self.first) as usize);
-        let found = self.numbers.iter_hash(call as u64).filter_map(item).find(|item| item.call == call);
-        found.filter(|_| !sojourn_model::injected_bug!(RetryAppliesTwice)).map(|item| item.kept.outcome())
+    pub(in crate::engine) fn find(&mut self, request_hash: u128, now_ms: u64) -> Option<WriteOutcome> {
+        self.remove_expired(now_ms);
+        let item = |number: &u32| self.entries.get(number.wrapping_sub(self.oldest_serial) as usize);
+        let found = self
+            .serials_by_hash
+            .iter_hash(request_hash as u64)
+            .filter_map(item)
+            .find(|item| item.request_hash == request_hash);
+        found
+            .filter(|_| !sojourn_model::injected_bug!(RetryAppliesTwice))
+            .map(|item| item.outcome.to_outcome())
     }
 
     /// Saves the outcome of a request that [`Self::find`] did not find. Evicts the oldest entry if the window
     /// is full.
-    pub(in crate::engine) fn remember(&mut self, call: u128, outcome: Outcome, now_ms: u64) {
-        if self.items_max == 0 {
+    pub(in crate::engine) fn remember(&mut self, request_hash: u128, outcome: WriteOutcome, now_ms: u64) {
+        if self.entries_max == 0 {
             return;
         }
-        while self.items.len() >= self.items_max {
-            self.forget_first();
+        while self.entries.len() >= self.entries_max {
+            self.remove_oldest();
         }
-        let Self { items, first, numbers, .. } = self;
-        let number = first.wrapping_add(items.len() as u32);
-        items.push_back(Item { call, since_ms: now_ms, kept: Kept::new(outcome) });
-        let hash =
-            |number: &u32| items.get(number.wrapping_sub(*first) as usize).map_or(0, |it| it.call as u64);
-        numbers.insert_unique(call as u64, number, hash);
+        let Self { entries, oldest_serial, serials_by_hash, .. } = self;
+        let number = oldest_serial.wrapping_add(entries.len() as u32);
+        entries.push_back(WindowEntry {
+            request_hash,
+            recorded_at_ms: now_ms,
+            outcome: CompactOutcome::new(outcome),
+        });
+        let hash = |number: &u32| {
+            entries.get(number.wrapping_sub(*oldest_serial) as usize).map_or(0, |it| it.request_hash as u64)
+        };
+        serials_by_hash.insert_unique(request_hash as u64, number, hash);
     }
 
-    fn forget_old(&mut self, now_ms: u64) {
-        while self.items.front().is_some_and(|item| item.since_ms.saturating_add(self.age_max_ms) < now_ms) {
-            self.forget_first();
+    fn remove_expired(&mut self, now_ms: u64) {
+        while self
+            .entries
+            .front()
+            .is_some_and(|item| item.recorded_at_ms.saturating_add(self.age_max_ms) < now_ms)
+        {
+            self.remove_oldest();
         }
     }
 
-    fn forget_first(&mut self) {
-        let Some(item) = self.items.pop_front() else { return };
-        if let Ok(entry) = self.numbers.find_entry(item.call as u64, |number| *number == self.first) {
+    fn remove_oldest(&mut self) {
+        let Some(item) = self.entries.pop_front() else { return };
+        if let Ok(entry) =
+            self.serials_by_hash.find_entry(item.request_hash as u64, |number| *number == self.oldest_serial)
+        {
             entry.remove();
         }
-        self.first = self.first.wrapping_add(1);
+        self.oldest_serial = self.oldest_serial.wrapping_add(1);
     }
 }
 
@@ -128,14 +151,15 @@ impl Window {
 mod tests {
     use super::*;
 
-    fn outcome() -> Outcome {
-        Outcome { reply: Reply::Updated, dot: None, block: None }
+    fn outcome() -> WriteOutcome {
+        WriteOutcome { reply: Reply::Updated, dot: None, block: None }
     }
 
     #[test]
-    fn forgets_by_age_and_by_number() {
-        let mut window = Window { first: u32::MAX - 1, ..Window::new(2, 100) };
-        let calls: Vec<u128> = (0u8..3).map(|n| Window::call(&Key([n; 16]), b"retry")).collect();
+    fn evicts_entries_by_age_and_count() {
+        let mut window = IdempotencyWindow { oldest_serial: u32::MAX - 1, ..IdempotencyWindow::new(2, 100) };
+        let calls: Vec<u128> =
+            (0u8..3).map(|n| IdempotencyWindow::hash_request(&Key([n; 16]), b"retry")).collect();
         window.remember(calls[0], outcome(), 0);
         assert!(window.find(calls[0], 100).is_some());
         assert!(window.find(calls[0], 101).is_none());
@@ -144,19 +168,19 @@ mod tests {
         }
         assert!(window.find(calls[0], 200).is_none());
         assert!(window.find(calls[1], 200).is_some());
-        assert_eq!((window.items.len(), window.numbers.len()), (2, 2));
+        assert_eq!((window.entries.len(), window.serials_by_hash.len()), (2, 2));
     }
 
     #[test]
-    fn an_outcome_is_given_as_it_was() {
-        let mut window = Window::new(10, 100);
+    fn outcome_is_returned_unchanged() {
+        let mut window = IdempotencyWindow::new(10, 100);
         let dot = Dot { origin: Origin::default(), seq: 7 };
         let revoked = Reply::Revoked { revoked_at_ms: 5, reason: "logout".into(), dot };
         for (call, reply) in [Reply::Created, Reply::Updated, Reply::Merged, revoked].into_iter().enumerate()
         {
             for (dot, block) in [(Some(dot), Some(3)), (None, None)] {
-                window.forget_first();
-                window.remember(call as u128, Outcome { reply: reply.clone(), dot, block }, 0);
+                window.remove_oldest();
+                window.remember(call as u128, WriteOutcome { reply: reply.clone(), dot, block }, 0);
                 let found =
                     window.find(call as u128, 0).map(|outcome| (outcome.reply, outcome.dot, outcome.block));
                 assert_eq!(found, Some((reply.clone(), dot, block)));
@@ -165,7 +189,10 @@ mod tests {
     }
 
     #[test]
-    fn another_session_is_another_call() {
-        assert_ne!(Window::call(&Key([1; 16]), b"a"), Window::call(&Key([2; 16]), b"a"));
+    fn request_hash_depends_on_session_key() {
+        assert_ne!(
+            IdempotencyWindow::hash_request(&Key([1; 16]), b"a"),
+            IdempotencyWindow::hash_request(&Key([2; 16]), b"a")
+        );
     }
 }

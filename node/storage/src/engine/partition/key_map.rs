@@ -14,12 +14,12 @@ use sojourn_model::session::{Key, Partition};
 
 /// The average bucket length right after a rebuild. The map is rebuilt when the average doubles or falls to a
 /// quarter of this.
-const BUCKET_ENTRIES: usize = 8;
+const TARGET_BUCKET_LEN: usize = 8;
 
 /// The range of keys that belong to a partition, expressed in terms of their first eight bytes.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::engine) struct KeyRange {
-    first: u64,
+    start: u64,
     /// The number of leading bits that all keys in the range share.
     prefix_bits: u32,
 }
@@ -27,23 +27,24 @@ pub(in crate::engine) struct KeyRange {
 impl KeyRange {
     /// Returns the key range of `partition`, given the number of partitions. This is the inverse of
     /// [`Key::partition`].
-    pub(in crate::engine) fn of(partition: Partition, count: u32) -> Self {
-        let is_global = partition == Partition::global(count);
-        let (prefix, prefix_bits) = if is_global { (u16::MAX, 16) } else { (partition.0, count.ilog2()) };
-        Self { first: u64::from(prefix).rotate_right(prefix_bits), prefix_bits }
+    pub(in crate::engine) fn for_partition(partition: Partition, partition_count: u32) -> Self {
+        let is_global = partition == Partition::global(partition_count);
+        let (prefix, prefix_bits) =
+            if is_global { (u16::MAX, 16) } else { (partition.0, partition_count.ilog2()) };
+        Self { start: u64::from(prefix).rotate_right(prefix_bits), prefix_bits }
     }
 
     /// Returns the relative position of `key` within the range, in units of 2^-64. Keys outside the range are
     /// clamped to its ends.
-    fn fraction(self, key: &Key) -> u64 {
+    fn relative_position(self, key: &Key) -> u64 {
         let leading = (u128::from_be_bytes(key.0) >> 64) as u64;
-        leading.saturating_sub(self.first).min(u64::MAX >> self.prefix_bits) << self.prefix_bits
+        leading.saturating_sub(self.start).min(u64::MAX >> self.prefix_bits) << self.prefix_bits
     }
 }
 
 /// Divides the interval from 0 to 1 into `count` equal parts. Returns the index of the part that contains
 /// `fraction`, and the relative position within that part. Fractions are in units of 2^-64.
-fn scale(fraction: u64, count: usize) -> (usize, u64) {
+fn split_fraction(fraction: u64, count: usize) -> (usize, u64) {
     let scaled = u128::from(fraction) * count as u128;
     ((scaled >> 64) as usize, scaled as u64)
 }
@@ -77,14 +78,14 @@ impl<V> KeyMap<V> {
 
     /// Prefetches the entries around the predicted position of `key` into the CPU cache.
     pub(super) fn prefetch(&self, key: &Key) {
-        let (bucket, fraction) = scale(self.range.fraction(key), self.buckets.len());
+        let (bucket, fraction) = split_fraction(self.range.relative_position(key), self.buckets.len());
         let entries = &self.buckets[bucket];
-        let (at, _) = scale(fraction, entries.len());
+        let (at, _) = split_fraction(fraction, entries.len());
         (at.saturating_sub(2)..at + 4).for_each(|near| prefetch_index(entries, near));
     }
 
     pub(super) fn get_or_insert_with(&mut self, key: Key, value: impl FnOnce() -> V) -> &mut V {
-        if self.len > 2 * BUCKET_ENTRIES * self.buckets.len() {
+        if self.len > 2 * TARGET_BUCKET_LEN * self.buckets.len() {
             self.rebuild();
         }
         let (bucket, at) = self.search(&key);
@@ -105,25 +106,25 @@ impl<V> KeyMap<V> {
         let (_, value) = self.buckets[bucket].remove(at.ok()?);
         self.buckets[bucket].shrink_to_fit();
         self.len -= 1;
-        if self.len < BUCKET_ENTRIES / 4 * (self.buckets.len() - 1) {
+        if self.len < TARGET_BUCKET_LEN / 4 * (self.buckets.len() - 1) {
             self.rebuild();
         }
         Some(value)
     }
 
     /// Returns the entries whose keys are greater than `key`, in key order. `None` starts at the first entry.
-    pub(super) fn after(&self, key: Option<Key>) -> impl Iterator<Item = &(Key, V)> {
-        let (bucket, at) = self.place_after(key);
+    pub(super) fn iter_after(&self, key: Option<Key>) -> impl Iterator<Item = &(Key, V)> {
+        let (bucket, at) = self.position_after(key);
         self.buckets[bucket..].iter().flatten().skip(at)
     }
 
     /// Returns the same entries as [`Self::iter_after`], with mutable values.
-    pub(super) fn after_mut(&mut self, key: Option<Key>) -> impl Iterator<Item = (&Key, &mut V)> {
-        let (bucket, at) = self.place_after(key);
+    pub(super) fn iter_mut_after(&mut self, key: Option<Key>) -> impl Iterator<Item = (&Key, &mut V)> {
+        let (bucket, at) = self.position_after(key);
         self.buckets[bucket..].iter_mut().flatten().skip(at).map(|(key, value)| (&*key, value))
     }
 
-    fn place_after(&self, key: Option<Key>) -> (usize, usize) {
+    fn position_after(&self, key: Option<Key>) -> (usize, usize) {
         let (bucket, at) = key.map_or((0, Err(0)), |key| self.search(&key));
         (bucket, at.map_or_else(|at| at, |at| at + 1))
     }
@@ -131,27 +132,33 @@ impl<V> KeyMap<V> {
     /// Returns the index of the bucket for `key`, and the key's position in that bucket in the format of
     /// `binary_search`.
     fn search(&self, key: &Key) -> (usize, Result<usize, usize>) {
-        let (bucket, fraction) = scale(self.range.fraction(key), self.buckets.len());
+        let (bucket, fraction) = split_fraction(self.range.relative_position(key), self.buckets.len());
         let entries = &self.buckets[bucket];
         // An unusually long bucket means that the keys are skewed, and the linear search below would be slow.
-        if entries.len() > 8 * BUCKET_ENTRIES {
-            return (bucket, entries.binary_search_by(|(held, _)| held.cmp(key)));
+        if entries.len() > 8 * TARGET_BUCKET_LEN {
+            return (bucket, entries.binary_search_by(|(entry_key, _)| entry_key.cmp(key)));
         }
-        let (mut at, _) = scale(fraction, entries.len());
+        let (mut at, _) = split_fraction(fraction, entries.len());
         while at > 0 && entries[at].0 > *key {
             at -= 1;
         }
-        while entries.get(at).is_some_and(|(held, _)| held < key) {
+        while entries.get(at).is_some_and(|(entry_key, _)| entry_key < key) {
             at += 1;
         }
-        (bucket, if entries.get(at).is_some_and(|(held, _)| held == key) { Ok(at) } else { Err(at) })
+        (
+            bucket,
+            if entries.get(at).is_some_and(|(entry_key, _)| entry_key == key) { Ok(at) } else { Err(at) },
+        )
     }
 
     fn rebuild(&mut self) {
-        let (range, count) = (self.range, (self.len / BUCKET_ENTRIES).max(1));
+        let range = self.range;
+        let count = (self.len / TARGET_BUCKET_LEN).max(1);
         let mut entries = std::mem::take(&mut self.buckets).into_iter().flatten().peekable();
         let fill = |bucket| {
-            let next = || entries.next_if(|(key, _)| scale(range.fraction(key), count).0 == bucket);
+            let next = || {
+                entries.next_if(|(key, _)| split_fraction(range.relative_position(key), count).0 == bucket)
+            };
             std::iter::from_fn(next).collect::<Box<[_]>>().into_vec()
         };
         self.buckets = (0..count).map(fill).collect();
@@ -168,13 +175,13 @@ mod tests {
 
     proptest! {
         #[test]
-        fn it_answers_as_an_ordered_map_whatever_the_keys(
+        fn matches_btree_map_for_any_key_distribution(
             keys in prop::collection::vec(any::<u128>(), 0..300),
             crowding_bits in prop_oneof![Just(0), 0..128_u32],
             partition in 0..3_u16,
         ) {
             let keys: Vec<Key> = keys.iter().map(|key| Key((key >> crowding_bits).to_be_bytes())).collect();
-            let (mut map, mut model) = (KeyMap::new(KeyRange::of(Partition(partition), 2)), BTreeMap::new());
+            let (mut map, mut model) = (KeyMap::new(KeyRange::for_partition(Partition(partition), 2)), BTreeMap::new());
             for (step, key) in keys.iter().chain(&keys).enumerate() {
                 if step < keys.len() {
                     prop_assert_eq!(map.get_or_insert_with(*key, || step), model.entry(*key).or_insert(step));
@@ -184,10 +191,10 @@ mod tests {
                 let other = keys[step * 7 % keys.len()];
                 prop_assert_eq!(map.get_mut(&other), model.get_mut(&other));
                 let expected = model.range_mut(other..).filter(|(key, _)| **key != other);
-                prop_assert!(map.after_mut(Some(other)).take(20).eq(expected.take(20)));
+                prop_assert!(map.iter_mut_after(Some(other)).take(20).eq(expected.take(20)));
                 prop_assert_eq!(map.len(), model.len());
                 if step % 50 == 0 {
-                    prop_assert!(map.after(None).copied().eq(model.clone()));
+                    prop_assert!(map.iter_after(None).copied().eq(model.clone()));
                 }
             }
             prop_assert_eq!(map.buckets.len(), 1);
@@ -195,17 +202,17 @@ mod tests {
     }
 
     #[test]
-    fn real_keys_fill_the_buckets_of_their_partition_evenly() {
+    fn derived_keys_fill_buckets_evenly() {
         let names = || (0..8_000).map(|number| number.to_string());
         let sessions = names().map(|name| Key::derive(&[1; 32], "shop", &name));
         let keys: Vec<Key> =
             sessions.chain(names().map(|name| Key::global(&[1; 32], "user", &[&name]))).collect();
         for (partition, count) in [(0, 1), (1, 1), (0, 8), (5, 8), (7, 8), (8, 8)] {
-            let mut map = KeyMap::new(KeyRange::of(Partition(partition), count));
+            let mut map = KeyMap::new(KeyRange::for_partition(Partition(partition), count));
             for key in keys.iter().filter(|key| key.partition(count) == Partition(partition)) {
                 map.get_or_insert_with(*key, || ());
             }
-            assert!(map.len() > 800 && map.buckets.iter().all(|bucket| bucket.len() < 5 * BUCKET_ENTRIES));
+            assert!(map.len() > 800 && map.buckets.iter().all(|bucket| bucket.len() < 5 * TARGET_BUCKET_LEN));
         }
     }
 }

@@ -17,19 +17,19 @@ use std::time::Duration;
 use bytes::Bytes;
 use sojourn_model::session::Key;
 
-use super::ahead_of_log::AheadOfLog;
-use super::vectors::Vectors;
+use super::ahead_of_log::WritesAheadOfLog;
+use super::vectors::ReceivedDots;
 use crate::engine::codec::{Malformed, Reader, put_number};
 use crate::engine::digest::PartitionDigest;
 
-const WITHOUT_RETIRED: u8 = 1;
-const RELEASED: u8 = 2;
-const VERSION: u8 = 3;
+const VERSION_WITHOUT_RETIRED: u8 = 1;
+const VERSION_RELEASED_MARKER: u8 = 2;
+const VERSION_CURRENT: u8 = 3;
 
 /// The state of a partition as it is recorded on disk.
 #[derive(Debug, PartialEq, Eq)]
 pub(in crate::engine) enum StoredPartition {
-    Held(Box<Metadata>),
+    Active(Box<PartitionMetadata>),
     /// The partition was released, and the disk may still contain some of its data (see `cleanup::release`).
     Released {
         /// The partition's entries in log blocks before this one are obsolete.
@@ -38,37 +38,37 @@ pub(in crate::engine) enum StoredPartition {
 }
 
 /// Encodes the marker that replaces the metadata of a released partition.
-pub(in crate::engine) fn released(before_block: u64) -> Vec<u8> {
-    let mut out = vec![RELEASED];
+pub(in crate::engine) fn encode_released_marker(before_block: u64) -> Vec<u8> {
+    let mut out = vec![VERSION_RELEASED_MARKER];
     put_number(&mut out, before_block);
     out
 }
 
 /// A partition's persistent metadata. It is written in the same batch as the records that it describes.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(in crate::engine) struct Metadata {
-    pub(in crate::engine) vectors: Vectors,
+pub(in crate::engine) struct PartitionMetadata {
+    pub(in crate::engine) vectors: ReceivedDots,
     pub(in crate::engine) digest: PartitionDigest,
-    pub(in crate::engine) recount: bool,
-    pub(in crate::engine) partial: BTreeSet<Key>,
-    pub(in crate::engine) ahead_of_log: AheadOfLog,
+    pub(in crate::engine) needs_digest_rebuild: bool,
+    pub(in crate::engine) partial_keys: BTreeSet<Key>,
+    pub(in crate::engine) ahead_of_log: WritesAheadOfLog,
 }
 
-impl Metadata {
+impl PartitionMetadata {
     pub(in crate::engine) fn encode(
-        vectors: &Vectors,
+        vectors: &ReceivedDots,
         digest: PartitionDigest,
-        recount: bool,
+        needs_digest_rebuild: bool,
         partial: &BTreeSet<Key>,
-        ahead_of_log: &AheadOfLog,
+        ahead_of_log: &WritesAheadOfLog,
         now: Duration,
     ) -> Vec<u8> {
-        let mut out = vec![VERSION];
+        let mut out = vec![VERSION_CURRENT];
         vectors.encode(&mut out);
         put_number(&mut out, digest.digest as u64);
         put_number(&mut out, (digest.digest >> 64) as u64);
         put_number(&mut out, digest.records);
-        out.push(u8::from(recount));
+        out.push(u8::from(needs_digest_rebuild));
         put_number(&mut out, partial.len() as u64);
         for key in partial {
             out.extend_from_slice(&key.0);
@@ -84,11 +84,11 @@ impl Metadata {
     /// Returns [`Malformed`] if the bytes are not in either format.
     pub(in crate::engine) fn decode(bytes: Vec<u8>) -> Result<StoredPartition, Malformed> {
         let mut reader = Reader::new(Bytes::from(bytes));
-        let version = reader.byte()?;
+        let version = reader.read_byte()?;
         match version {
-            VERSION | WITHOUT_RETIRED => {}
-            RELEASED => {
-                let before_block = reader.number()?;
+            VERSION_CURRENT | VERSION_WITHOUT_RETIRED => {}
+            VERSION_RELEASED_MARKER => {
+                let before_block = reader.read_varint()?;
                 return if reader.is_empty() {
                     Ok(StoredPartition::Released { before_block })
                 } else {
@@ -97,22 +97,29 @@ impl Metadata {
             }
             _ => return Err(Malformed),
         }
-        let mut vectors = Vectors::decode(&mut reader)?;
-        let (low, high) = (reader.number()?, reader.number()?);
-        let records = reader.number()?;
+        let mut vectors = ReceivedDots::decode(&mut reader)?;
+        let low = reader.read_varint()?;
+        let high = reader.read_varint()?;
+        let records = reader.read_varint()?;
         let digest = PartitionDigest { digest: u128::from(high) << 64 | u128::from(low), records };
-        let recount = reader.byte()? != 0;
-        let mut partial = BTreeSet::new();
-        for _ in 0..reader.number()? {
-            partial.insert(reader.key()?);
+        let needs_digest_rebuild = reader.read_byte()? != 0;
+        let mut partial_keys = BTreeSet::new();
+        for _ in 0..reader.read_varint()? {
+            partial_keys.insert(reader.read_key()?);
         }
-        let ahead_of_log = AheadOfLog::decode(&mut reader)?;
-        if version == VERSION {
+        let ahead_of_log = WritesAheadOfLog::decode(&mut reader)?;
+        if version == VERSION_CURRENT {
             vectors.decode_retired(&mut reader)?;
         }
         if !reader.is_empty() {
             return Err(Malformed);
         }
-        Ok(StoredPartition::Held(Box::new(Self { vectors, digest, recount, partial, ahead_of_log })))
+        Ok(StoredPartition::Active(Box::new(Self {
+            vectors,
+            digest,
+            needs_digest_rebuild,
+            partial_keys,
+            ahead_of_log,
+        })))
     }
 }

@@ -10,47 +10,47 @@ use crate::engine::codec::{Malformed, Reader, put_number, put_origin};
 /// A set of dots, stored as inclusive ranges of sequence numbers per origin. Adjacent ranges are always
 /// merged.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Ranges {
+pub(super) struct DotRanges {
     /// Each origin's ranges, as a map from the first sequence number to the last.
     by_origin: BTreeMap<Origin, BTreeMap<u64, u64>>,
-    count: usize,
+    range_count: usize,
 }
 
-impl Ranges {
-    pub(super) fn count(&self) -> usize {
-        self.count
+impl DotRanges {
+    pub(super) fn range_count(&self) -> usize {
+        self.range_count
     }
 
     pub(super) fn contains(&self, dot: Dot) -> bool {
-        self.end_of(dot).is_some()
+        self.range_end(dot).is_some()
     }
 
     /// Returns the last sequence number of the range that contains `dot`.
-    pub(super) fn end_of(&self, dot: Dot) -> Option<u64> {
-        self.range_of(dot).map(|(_, last)| last)
+    pub(super) fn range_end(&self, dot: Dot) -> Option<u64> {
+        self.range_containing(dot).map(|(_, last)| last)
     }
 
-    fn range_of(&self, dot: Dot) -> Option<(u64, u64)> {
+    fn range_containing(&self, dot: Dot) -> Option<(u64, u64)> {
         let (first, last) = self.by_origin.get(&dot.origin)?.range(..=dot.seq).next_back()?;
         (dot.seq <= *last).then_some((*first, *last))
     }
 
     /// Returns each origin's lowest range as `(origin, first, last)`.
-    pub(super) fn lowest(&self) -> impl Iterator<Item = (Origin, u64, u64)> {
+    pub(super) fn lowest_ranges(&self) -> impl Iterator<Item = (Origin, u64, u64)> {
         self.by_origin.iter().filter_map(|(origin, ranges)| {
             ranges.first_key_value().map(|(first, last)| (*origin, *first, *last))
         })
     }
 
     /// Returns each origin's highest sequence number.
-    pub(super) fn highest(&self) -> impl Iterator<Item = (Origin, u64)> {
+    pub(super) fn highest_seqs(&self) -> impl Iterator<Item = (Origin, u64)> {
         self.by_origin
             .iter()
             .filter_map(|(origin, ranges)| ranges.last_key_value().map(|(_, last)| (*origin, *last)))
     }
 
     /// Returns the lowest sequence number of `origin` in the set that is at least `seq`.
-    pub(super) fn next_from(&self, origin: Origin, seq: u64) -> Option<u64> {
+    pub(super) fn first_seq_from(&self, origin: Origin, seq: u64) -> Option<u64> {
         if self.contains(Dot { origin, seq }) {
             return Some(seq);
         }
@@ -68,20 +68,20 @@ impl Ranges {
             && end + 1 == first
         {
             ranges.remove(&before);
-            self.count -= 1;
+            self.range_count -= 1;
             first = before;
         }
         if let Some(end) = last.checked_add(1).and_then(|next| ranges.remove(&next)) {
-            self.count -= 1;
+            self.range_count -= 1;
             last = end;
         }
         ranges.insert(first, last);
-        self.count += 1;
+        self.range_count += 1;
     }
 
     /// Removes `dot`, and returns whether it was in the set.
     pub(super) fn remove(&mut self, dot: Dot) -> bool {
-        let Some((first, last)) = self.range_of(dot) else { return false };
+        let Some((first, last)) = self.range_containing(dot) else { return false };
         self.remove_range(dot.origin, first);
         if first < dot.seq {
             self.add_range(dot.origin, first, dot.seq - 1);
@@ -95,7 +95,7 @@ impl Ranges {
     fn remove_range(&mut self, origin: Origin, first: u64) {
         let Some(ranges) = self.by_origin.get_mut(&origin) else { return };
         if ranges.remove(&first).is_some() {
-            self.count -= 1;
+            self.range_count -= 1;
         }
         if ranges.is_empty() {
             self.by_origin.remove(&origin);
@@ -104,21 +104,22 @@ impl Ranges {
 
     /// Removes the ranges of `origin` that continue the contiguous prefix ending at `prefix_end`. Returns the
     /// new end of the prefix.
-    pub(super) fn absorb(&mut self, origin: Origin, mut held: u64) -> u64 {
+    pub(super) fn absorb_into_prefix(&mut self, origin: Origin, mut prefix_end: u64) -> u64 {
         while let Some((first, last)) = self.by_origin.get(&origin).and_then(BTreeMap::first_key_value) {
-            let (first, last) = (*first, *last);
-            if first > held.saturating_add(1) {
+            let first = *first;
+            let last = *last;
+            if first > prefix_end.saturating_add(1) {
                 break;
             }
-            held = held.max(last);
+            prefix_end = prefix_end.max(last);
             self.remove_range(origin, first);
         }
-        held
+        prefix_end
     }
 
     /// Removes the lowest range of the first origin.
     pub(super) fn remove_lowest(&mut self) {
-        let lowest = self.lowest().next();
+        let lowest = self.lowest_ranges().next();
         if let Some((origin, first, _)) = lowest {
             self.remove_range(origin, first);
         }
@@ -127,7 +128,8 @@ impl Ranges {
     /// Removes all sequence numbers of `origin` up to and including `seq`.
     pub(super) fn remove_up_to(&mut self, origin: Origin, seq: u64) {
         while let Some((first, last)) = self.by_origin.get(&origin).and_then(BTreeMap::first_key_value) {
-            let (first, last) = (*first, *last);
+            let first = *first;
+            let last = *last;
             if first > seq {
                 break;
             }
@@ -139,7 +141,7 @@ impl Ranges {
     }
 
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
-        put_number(out, self.count as u64);
+        put_number(out, self.range_count as u64);
         for (origin, ranges) in &self.by_origin {
             for (first, last) in ranges {
                 put_origin(out, *origin);
@@ -151,10 +153,12 @@ impl Ranges {
 
     pub(super) fn decode(reader: &mut Reader) -> Result<Self, Malformed> {
         let mut ranges = Self::default();
-        for _ in 0..reader.number()? {
-            let (origin, first, last) = (reader.origin()?, reader.number()?, reader.number()?);
+        for _ in 0..reader.read_varint()? {
+            let origin = reader.read_origin()?;
+            let first = reader.read_varint()?;
+            let last = reader.read_varint()?;
             ranges.by_origin.entry(origin).or_default().insert(first, last);
-            ranges.count += 1;
+            ranges.range_count += 1;
         }
         Ok(ranges)
     }
@@ -176,8 +180,8 @@ mod tests {
 
     proptest! {
         #[test]
-        fn it_is_a_set(steps in proptest::collection::vec((1u64..30, any::<bool>()), 0..80), upto in 0u64..31) {
-            let (mut ranges, mut set) = (Ranges::default(), BTreeSet::new());
+        fn matches_btree_set(steps in proptest::collection::vec((1u64..30, any::<bool>()), 0..80), upto in 0u64..31) {
+            let (mut ranges, mut set) = (DotRanges::default(), BTreeSet::new());
             for (seq, is_added) in steps {
                 match is_added {
                     true if set.insert(seq) => ranges.add(dot(seq)),
@@ -187,15 +191,15 @@ mod tests {
             }
             for seq in 0..32 {
                 prop_assert_eq!(ranges.contains(dot(seq)), set.contains(&seq));
-                prop_assert_eq!(ranges.next_from(dot(0).origin, seq), set.range(seq..).next().copied());
+                prop_assert_eq!(ranges.first_seq_from(dot(0).origin, seq), set.range(seq..).next().copied());
             }
-            prop_assert_eq!(ranges.highest().next().map(|(_, last)| last), set.last().copied());
-            prop_assert_eq!(ranges.lowest().next().map(|(_, first, _)| first), set.first().copied());
+            prop_assert_eq!(ranges.highest_seqs().next().map(|(_, last)| last), set.last().copied());
+            prop_assert_eq!(ranges.lowest_ranges().next().map(|(_, first, _)| first), set.first().copied());
             let starts = set.iter().filter(|seq| !set.contains(&(*seq - 1))).count();
-            prop_assert_eq!(ranges.count(), starts);
+            prop_assert_eq!(ranges.range_count(), starts);
             let mut bytes = Vec::new();
             ranges.encode(&mut bytes);
-            let decoded = Ranges::decode(&mut Reader::new(Bytes::from(bytes)));
+            let decoded = DotRanges::decode(&mut Reader::new(Bytes::from(bytes)));
             prop_assert_eq!(decoded.as_ref(), Ok(&ranges));
             ranges.remove_up_to(dot(0).origin, upto);
             for seq in 0..32 {
@@ -205,15 +209,15 @@ mod tests {
     }
 
     #[test]
-    fn what_follows_without_a_gap_is_absorbed() {
-        let mut ranges = Ranges::default();
+    fn absorbs_only_ranges_that_continue_the_prefix() {
+        let mut ranges = DotRanges::default();
         [3, 4, 6].into_iter().for_each(|seq| ranges.add(dot(seq)));
-        assert_eq!(ranges.absorb(dot(0).origin, 1), 1);
-        assert_eq!(ranges.absorb(dot(0).origin, 2), 4);
-        assert!(ranges.contains(dot(6)) && ranges.count() == 1);
-        assert_eq!(ranges.absorb(dot(0).origin, 9), 9);
+        assert_eq!(ranges.absorb_into_prefix(dot(0).origin, 1), 1);
+        assert_eq!(ranges.absorb_into_prefix(dot(0).origin, 2), 4);
+        assert!(ranges.contains(dot(6)) && ranges.range_count() == 1);
+        assert_eq!(ranges.absorb_into_prefix(dot(0).origin, 9), 9);
         ranges.add(dot(12));
         ranges.remove_lowest();
-        assert_eq!(ranges, Ranges::default());
+        assert_eq!(ranges, DotRanges::default());
     }
 }

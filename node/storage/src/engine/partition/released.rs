@@ -5,14 +5,14 @@ use std::collections::BTreeSet;
 
 use sojourn_model::session::Origin;
 
-use super::evicted::Evicted;
-use super::idempotency::Window;
-use super::metadata::Metadata;
+use super::eviction_history::EvictionHistory;
+use super::idempotency::IdempotencyWindow;
+use super::metadata::PartitionMetadata;
 use super::{KeyRange, PartitionState};
 
 /// The log blocks that still contain entries of a released partition.
 #[derive(Debug)]
-pub(in crate::engine) struct Leftovers {
+pub(in crate::engine) struct PendingCleanup {
     /// All of the partition's obsolete entries are in log blocks before this one.
     pub(in crate::engine) before_block: u64,
     /// The numbers of the blocks that contain such entries.
@@ -26,64 +26,80 @@ impl PartitionState {
     /// peers would not resend the records. Peers would also conclude that the missing sessions had ended.
     ///
     /// The last sequence number of `origin`, this node's current run, is kept so that no dot is reused.
-    pub(in crate::engine) fn release(&mut self, origin: Origin, before_block: u64, window: Window) {
-        let given =
-            if sojourn_model::injected_bug!(ReleaseForgetsNumbers) { 0 } else { self.last_given(&origin) };
-        let blocks = self.index.newest_blocks().collect();
+    pub(in crate::engine) fn release(
+        &mut self,
+        origin: Origin,
+        before_block: u64,
+        window: IdempotencyWindow,
+    ) {
+        let last_seq = if sojourn_model::injected_bug!(ReleaseForgetsNumbers) {
+            0
+        } else {
+            self.last_assigned_seq(&origin)
+        };
+        let blocks = self.log_index.blocks_newest_first().collect();
         // Advance the eviction count, so that store reads that started before the release are treated as
         // stale.
-        let (evictions, filter) = (self.evictions() + 1, self.filter.take());
-        *self = Self::new(self.slots.range(), Metadata::default(), window);
-        self.filter = filter.inspect(|filter| filter.all_changed());
-        (self.given, self.evicted) = (given, Evicted::starting_at(evictions));
-        self.leftovers = Some(Leftovers { before_block, blocks });
+        let evictions = self.eviction_count() + 1;
+        let filter = self.global_filter.take();
+        *self = Self::new(self.slots.range(), PartitionMetadata::default(), window);
+        self.global_filter = filter.inspect(|filter| filter.bump_all_revisions());
+        (self.last_seq_at_release, self.eviction_history) =
+            (last_seq, EvictionHistory::starting_at(evictions));
+        self.pending_cleanup = Some(PendingCleanup { before_block, blocks });
     }
 
     /// Creates the startup state of a released partition that still has data on disk.
-    pub(in crate::engine) fn released_before(range: KeyRange, window: Window, before_block: u64) -> Self {
-        let leftovers = Leftovers { before_block, blocks: BTreeSet::new() };
-        Self { leftovers: Some(leftovers), ..Self::new(range, Metadata::default(), window) }
+    pub(in crate::engine) fn new_released(
+        range: KeyRange,
+        window: IdempotencyWindow,
+        before_block: u64,
+    ) -> Self {
+        let leftovers = PendingCleanup { before_block, blocks: BTreeSet::new() };
+        Self { pending_cleanup: Some(leftovers), ..Self::new(range, PartitionMetadata::default(), window) }
     }
 
     /// Returns the cleanup that remains after a release, or `None` if the partition is ready to store data.
-    pub(in crate::engine) fn leftovers(&self) -> Option<&Leftovers> {
-        self.leftovers.as_ref()
+    pub(in crate::engine) fn pending_cleanup(&self) -> Option<&PendingCleanup> {
+        self.pending_cleanup.as_ref()
     }
 
     /// Returns whether `block` predates the partition's release. If so, adds the block to the pending
     /// cleanup.
-    pub(in crate::engine) fn is_left_in(&mut self, block: u64) -> bool {
-        let leftovers = self.leftovers.as_mut().filter(|leftovers| block < leftovers.before_block);
+    pub(in crate::engine) fn mark_block_if_obsolete(&mut self, block: u64) -> bool {
+        let leftovers = self.pending_cleanup.as_mut().filter(|leftovers| block < leftovers.before_block);
         leftovers.map(|leftovers| leftovers.blocks.insert(block)).is_some()
     }
 
     /// Records that the released partition's data is deleted from the disk, so that the partition can store
     /// data again.
-    pub(in crate::engine) fn cleared(&mut self) {
-        self.leftovers = None;
+    pub(in crate::engine) fn finish_cleanup(&mut self) {
+        self.pending_cleanup = None;
     }
 
     /// Returns whether the partition has any records or received writes, and is not being cleaned up after a
     /// release.
-    pub(in crate::engine) fn is_kept(&self) -> bool {
-        let is_empty =
-            self.digest.records == 0 && self.vectors.seen().dots.is_empty() && self.partial.is_empty();
-        self.leftovers.is_none() && !is_empty
+    pub(in crate::engine) fn has_data(&self) -> bool {
+        let is_empty = self.digest.records == 0
+            && self.vectors.highest_received().dots.is_empty()
+            && self.partial_keys.is_empty();
+        self.pending_cleanup.is_none() && !is_empty
     }
 
     /// Returns the highest sequence number that `local_origin`, this node's current run, has assigned in this
     /// partition.
-    pub(in crate::engine) fn last_given(&self, own: &Origin) -> u64 {
-        self.given.max(self.vectors.contiguous().get(own))
+    pub(in crate::engine) fn last_assigned_seq(&self, local_origin: &Origin) -> u64 {
+        self.last_seq_at_release.max(self.vectors.contiguous().get(local_origin))
     }
 
     /// Estimates the total size of the partition's records in bytes from the cached ones. Returns `None` if
     /// there are records, but none is cached.
-    pub(in crate::engine) fn record_bytes(&self) -> Option<u64> {
+    pub(in crate::engine) fn estimated_record_bytes(&self) -> Option<u64> {
         if self.digest.records == 0 {
             return Some(0);
         }
-        let cached_bytes = self.slots_bytes.saturating_sub(self.slots.len() * super::SLOT_BYTES) as u64;
-        cached_bytes.saturating_mul(self.digest.records).checked_div(self.cached)
+        let cached_bytes =
+            self.slots_bytes.saturating_sub(self.slots.len() * super::SLOT_OVERHEAD_BYTES) as u64;
+        cached_bytes.saturating_mul(self.digest.records).checked_div(self.cached_count)
     }
 }

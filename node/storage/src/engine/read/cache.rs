@@ -4,50 +4,50 @@
 
 use std::sync::atomic::Ordering;
 
-use crate::engine::partition::{EVICTION_STEPS_MAX, PartitionState, SLOT_BYTES};
-use crate::engine::shared::{Cell, Shared};
+use crate::engine::partition::{EVICTION_STEPS_MAX, PartitionState, SLOT_OVERHEAD_BYTES};
+use crate::engine::shared::{PartitionCell, Shared};
 
 /// The maximum number of partitions from which one request tries to evict a record.
-const PARTITIONS_MAX: usize = 4;
+const EVICTION_ATTEMPTS_MAX: usize = 4;
 
 impl Shared {
     /// Evicts a few records if the cache is over its limit, starting with the partition in `cell`. Every
     /// request that caches a record does this small share of the work. If that is not enough, a checkpoint
     /// does the rest.
-    pub(in crate::engine) fn evict_from(&self, cell: &Cell) {
+    pub(in crate::engine) fn evict_a_few_records(&self, cell: &PartitionCell) {
         let mut cell = cell;
-        for _ in 0..PARTITIONS_MAX {
+        for _ in 0..EVICTION_ATTEMPTS_MAX {
             if self.cache_bytes.load(Ordering::Relaxed) <= self.config.cache_bytes_max() {
                 return;
             }
-            self.with(cell, PartitionState::evict);
-            cell = self.next_to_evict_from().unwrap_or(cell);
+            self.with_partition(cell, PartitionState::evict_one);
+            cell = self.next_eviction_partition().unwrap_or(cell);
         }
         // Leave a small excess to later requests. The database rewrites a whole page even for one record, so
         // back-to-back checkpoints would cost several times as much.
         let bytes_max = self.config.cache_bytes_max();
         if self.cache_bytes.load(Ordering::Relaxed).saturating_sub(bytes_max) > bytes_max / 32 {
-            self.checkpoint_wanted.notify_one();
+            self.checkpoint_requested.notify_one();
         }
     }
 
     /// Evicts records until the cache is within its limit, or until no evictable record is left.
-    pub(in crate::engine) fn evict(&self) {
+    pub(in crate::engine) fn evict_until_within_limit(&self) {
         // The CLOCK algorithm may need two passes over all records to find those that were not used recently.
-        let records = self.cache_bytes.load(Ordering::Relaxed) / SLOT_BYTES;
-        let fruitless_max = 2 * (records / EVICTION_STEPS_MAX + 2 * self.cells.len());
-        let mut fruitless = 0;
+        let records = self.cache_bytes.load(Ordering::Relaxed) / SLOT_OVERHEAD_BYTES;
+        let failed_attempts_max = 2 * (records / EVICTION_STEPS_MAX + 2 * self.partition_cells.len());
+        let mut failed_attempts = 0;
         while self.cache_bytes.load(Ordering::Relaxed) > self.config.cache_bytes_max()
-            && fruitless < fruitless_max
+            && failed_attempts < failed_attempts_max
         {
-            let Some(cell) = self.next_to_evict_from() else { return };
-            let freed = self.with(cell, PartitionState::evict);
-            fruitless = if freed == 0 { fruitless + 1 } else { 0 };
+            let Some(cell) = self.next_eviction_partition() else { return };
+            let freed = self.with_partition(cell, PartitionState::evict_one);
+            failed_attempts = if freed == 0 { failed_attempts + 1 } else { 0 };
         }
     }
 
-    fn next_to_evict_from(&self) -> Option<&Cell> {
-        let next = self.eviction_hand.fetch_add(1, Ordering::Relaxed) % self.cells.len().max(1);
-        self.cells.get(next)
+    fn next_eviction_partition(&self) -> Option<&PartitionCell> {
+        let next = self.eviction_cursor.fetch_add(1, Ordering::Relaxed) % self.partition_cells.len().max(1);
+        self.partition_cells.get(next)
     }
 }

@@ -1,14 +1,14 @@
 //! The engine's read path: records, partition summaries and log entries.
 
 mod cache;
+mod causal_wait;
 mod entries;
-mod journal;
 mod prefetch;
 mod record;
 mod scan;
+mod session_history;
 mod summary;
-mod wait;
 
 pub use entries::{LogPage, LogRange};
-pub use prefetch::PREFETCH_CALLS;
+pub use prefetch::PREFETCH_BATCH_SIZE;
 pub use record::Record;

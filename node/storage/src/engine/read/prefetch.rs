@@ -11,41 +11,45 @@ use crate::engine::Engine;
 
 /// The number of requests to prefetch together. Their partitions stay locked during the prefetch, so a larger
 /// batch would delay other threads.
-pub const PREFETCH_CALLS: usize = 8;
+pub const PREFETCH_BATCH_SIZE: usize = 8;
 
 const CACHE_LINE_BYTES: usize = 64;
 /// The number of bytes to prefetch from the start of a record. The hardware prefetcher loads the rest of a
 /// longer record.
-const RECORD_BYTES_MAX: usize = 1 << 10;
+const PREFETCH_BYTES_MAX: usize = 1 << 10;
 
 impl Engine {
     /// Prefetches the lock of the key's partition, which is the first step before [`Self::prefetch`]. This is
     /// only a performance hint.
     pub fn prefetch_partition(&self, key: &Key) {
-        prefetch_index(&self.shared.cells, key.partition(self.shared.config.partition_count).0.into());
+        prefetch_index(
+            &self.shared.partition_cells,
+            key.partition(self.shared.config.partition_count).0.into(),
+        );
     }
 
     /// Prefetches the cache slots and records for a batch of requests. Each item is a key and whether the
     /// request will write it. This is only a performance hint: it never waits for a lock, and does not affect
     /// any result.
-    pub fn prefetch(&self, calls: impl Iterator<Item = (Key, bool)>) {
-        let (shared, origin) = (&self.shared, self.origin());
-        let lock = |(key, is_written): (Key, bool)| {
-            let cell = shared.cell(key.partition(shared.config.partition_count))?;
-            Some((cell.state.try_lock()?, key, is_written))
+    pub fn prefetch(&self, requests: impl Iterator<Item = (Key, bool)>) {
+        let shared = &self.shared;
+        let origin = self.origin();
+        let lock = |(key, is_write): (Key, bool)| {
+            let cell = shared.partition_cell(key.partition(shared.config.partition_count))?;
+            Some((cell.state.try_lock()?, key, is_write))
         };
         // Take all locks first, so that no atomic operation separates the loads that should overlap.
-        let mut locked: SmallVec<[_; PREFETCH_CALLS]> = calls.filter_map(lock).collect();
+        let mut locked: SmallVec<[_; PREFETCH_BATCH_SIZE]> = requests.filter_map(lock).collect();
         for (partition, key, _) in &locked {
             partition.prefetch_slot(key);
         }
-        for (partition, ..) in locked.iter().filter(|(.., is_written)| *is_written) {
+        for (partition, ..) in locked.iter().filter(|(.., is_write)| *is_write) {
             partition.prefetch_write(&origin);
         }
         for (partition, key, _) in &mut locked {
-            let Some(record) = partition.cached(key) else { continue };
-            let lines = (0..record.len().min(RECORD_BYTES_MAX)).step_by(CACHE_LINE_BYTES);
-            lines.for_each(|at| prefetch_index(record, at));
+            let Some(record) = partition.cached_state(key) else { continue };
+            let lines = (0..record.len().min(PREFETCH_BYTES_MAX)).step_by(CACHE_LINE_BYTES);
+            lines.for_each(|offset| prefetch_index(record, offset));
         }
     }
 }

@@ -6,7 +6,7 @@ use sojourn_model::step::StepError;
 
 use crate::engine::Engine;
 use crate::engine::error::EngineError;
-use crate::engine::partition::{Loaded, Lookup, PartitionState};
+use crate::engine::partition::{LoadedRecord, Lookup, PartitionState};
 use crate::engine::shared::Shared;
 
 /// A record's encoded state, with the version vector for its causal token.
@@ -28,35 +28,35 @@ impl Engine {
     /// [`EngineError::Store`] if the record is not cached and the disk fails.
     pub async fn read(&self, key: Key) -> Result<Option<Record>, EngineError> {
         let shared = &self.shared;
-        let (_, cell) = shared.cell_of(&key)?;
-        let mut loaded: Option<Loaded> = None;
+        let (_, cell) = shared.cell_for_key(&key)?;
+        let mut loaded: Option<LoadedRecord> = None;
         // The lock is not held during a store read, so look the record up again afterward. If it was evicted
         // in the meantime, the loaded state may be stale and is read again.
         loop {
-            let (found, vector) = shared.with(cell, |state| {
-                (state.look_up(&key, loaded.as_ref()), shared.seen_by_reader(state, &key))
+            let (lookup, vector) = shared.with_partition(cell, |state| {
+                (state.look_up(&key, loaded.as_ref()), shared.writes_visible_in_record(state, &key))
             });
-            match found {
-                Lookup::Held(state) => {
+            match lookup {
+                Lookup::Found(state) => {
                     if loaded.is_some() {
-                        shared.evict_from(cell);
+                        shared.evict_a_few_records(cell);
                     }
                     return Ok(Some(Record { state, vector }));
                 }
                 Lookup::Absent => return Ok(None),
                 Lookup::Quarantined => return Err(EngineError::Refused(StepError::Partial)),
-                Lookup::Cold { evictions } => loaded = Some(shared.load(key, evictions).await?),
+                Lookup::CacheMiss { evictions } => loaded = Some(shared.load_record(key, evictions).await?),
             }
         }
     }
 
     /// Returns a record's encoded state like [`Self::try_read`], but without computing a version vector.
-    pub fn try_state(&self, key: Key) -> Option<Option<Bytes>> {
-        let (_, cell) = self.shared.cell_of(&key).ok()?;
-        match self.shared.with(cell, |state| state.look_up(&key, None)) {
-            Lookup::Held(state) => Some(Some(state)),
+    pub fn try_read_state(&self, key: Key) -> Option<Option<Bytes>> {
+        let (_, cell) = self.shared.cell_for_key(&key).ok()?;
+        match self.shared.with_partition(cell, |state| state.look_up(&key, None)) {
+            Lookup::Found(state) => Some(Some(state)),
             Lookup::Absent => Some(None),
-            Lookup::Cold { .. } | Lookup::Quarantined => None,
+            Lookup::CacheMiss { .. } | Lookup::Quarantined => None,
         }
     }
 
@@ -66,9 +66,9 @@ impl Engine {
     /// `inspect` runs under the partition's lock. It may read the global partition without risking a
     /// deadlock, because no code waits for another partition while it holds the global partition's lock.
     pub fn try_inspect<T>(&self, key: Key, inspect: impl FnOnce(Option<&Bytes>) -> T) -> Option<T> {
-        let (_, cell) = self.shared.cell_of(&key).ok()?;
+        let (_, cell) = self.shared.cell_for_key(&key).ok()?;
         let mut state = cell.state.lock();
-        if let Some(record) = state.cached(&key) {
+        if let Some(record) = state.cached_state(&key) {
             return Some(inspect(Some(record)));
         }
         matches!(state.look_up(&key, None), Lookup::Absent).then(|| inspect(None))
@@ -79,24 +79,25 @@ impl Engine {
     #[must_use]
     pub fn try_read(&self, key: Key) -> Option<Option<Record>> {
         let shared = &self.shared;
-        let (_, cell) = shared.cell_of(&key).ok()?;
-        let look =
-            |state: &mut PartitionState| (state.look_up(&key, None), shared.seen_by_reader(state, &key));
-        match shared.with(cell, look) {
-            (Lookup::Held(state), vector) => Some(Some(Record { state, vector })),
+        let (_, cell) = shared.cell_for_key(&key).ok()?;
+        let look_up_with_vector = |state: &mut PartitionState| {
+            (state.look_up(&key, None), shared.writes_visible_in_record(state, &key))
+        };
+        match shared.with_partition(cell, look_up_with_vector) {
+            (Lookup::Found(state), vector) => Some(Some(Record { state, vector })),
             (Lookup::Absent, _) => Some(None),
-            (Lookup::Cold { .. } | Lookup::Quarantined, _) => None,
+            (Lookup::CacheMiss { .. } | Lookup::Quarantined, _) => None,
         }
     }
 }
 
 impl Shared {
     /// Returns the highest writes that a reader of the record may have seen, for use in a causal token.
-    pub(in crate::engine) fn seen_by_reader(
+    pub(in crate::engine) fn writes_visible_in_record(
         &self,
         partition: &mut PartitionState,
         key: &Key,
     ) -> VersionVector {
-        partition.seen_by_reader(key, || self.env.clock.monotonic())
+        partition.writes_visible_in_record(key, || self.env.clock.monotonic())
     }
 }

@@ -9,21 +9,21 @@ use sojourn_model::session::{Key, Partition};
 use crate::engine::Engine;
 use crate::engine::disk::salvage;
 use crate::engine::error::EngineError;
-use crate::engine::partition::{Loaded, PartitionState, Stored};
-use crate::engine::shared::{Shared, no_partition};
+use crate::engine::partition::{LoadedRecord, PartitionState, StoredRecord};
+use crate::engine::shared::{Shared, unknown_partition_error};
 use crate::store::keys::{RecordKey, StoreKey};
 use crate::store::{StoreError, Tree};
 
 /// Keys and their encoded states, in key order.
-type Page = Vec<(Key, Bytes)>;
+type RecordPage = Vec<(Key, Bytes)>;
 
 /// One page of records as read from the store, before the cached records are merged in.
 #[derive(Default)]
 struct StoredPage {
-    records: Page,
-    corrupt: Vec<Key>,
+    records: RecordPage,
+    corrupt_keys: Vec<Key>,
     /// The last key that was scanned, or `None` if the scan reached the end of the partition.
-    end: Option<Key>,
+    last_key: Option<Key>,
 }
 
 impl Engine {
@@ -48,17 +48,17 @@ impl Shared {
         partition: Partition,
         after: Option<Key>,
         items_max: usize,
-    ) -> Result<Page, EngineError> {
+    ) -> Result<RecordPage, EngineError> {
         let mut records = Vec::new();
-        let mut from = after;
+        let mut cursor = after;
         loop {
-            let page = self.page(partition, from, items_max, |_, _, _| {});
+            let page = self.read_page(partition, cursor, items_max, |_, _, _| {});
             let (page, end) = page.await?;
             records.extend(page);
             // A short page does not mean the end of the partition, because some of its records may have been
             // deleted.
             let Some(end) = end.filter(|_| records.len() < items_max) else { break };
-            from = Some(end);
+            cursor = Some(end);
         }
         records.truncate(items_max);
         Ok(records)
@@ -70,54 +70,58 @@ impl Shared {
     /// The page has at most `items_max` records from the store, and at most as many from the cache.
     /// `use_page` is called with the page under the partition's lock, so no record can change during that
     /// call.
-    pub(in crate::engine) async fn page(
+    pub(in crate::engine) async fn read_page(
         self: &Arc<Self>,
         partition: Partition,
         after: Option<Key>,
         items_max: usize,
         use_page: impl Fn(&mut PartitionState, &[(Key, Bytes)], &Option<Key>) + Send,
-    ) -> Result<(Page, Option<Key>), EngineError> {
-        let cell = self.cell(partition).ok_or_else(|| no_partition(partition))?;
+    ) -> Result<(RecordPage, Option<Key>), EngineError> {
+        let cell = self.partition_cell(partition).ok_or_else(|| unknown_partition_error(partition))?;
         loop {
-            let (is_cold, evictions) = {
+            let (has_uncached_records, evictions) = {
                 let state = cell.state.lock();
-                (state.is_cold(), state.evictions())
+                (state.has_uncached_records(), state.eviction_count())
             };
-            let StoredPage { records, corrupt, end } = if is_cold {
-                self.on_disk(move |shared| shared.stored_page(partition, after, items_max)).await?
+            let StoredPage { records, corrupt_keys, last_key } = if has_uncached_records {
+                self.run_store_operation(move |shared| shared.read_stored_page(partition, after, items_max))
+                    .await?
             } else {
                 StoredPage::default()
             };
-            let mut found: BTreeMap<Key, Option<Bytes>> =
+            let mut records_by_key: BTreeMap<Key, Option<Bytes>> =
                 records.into_iter().map(|(key, state)| (key, Some(state))).collect();
-            let page = self.with(cell, |state| {
+            let page = self.with_partition(cell, |state| {
                 // Read the page again if a record in its range may have been evicted since the store read.
                 // That record could have been changed and checkpointed, which would make this page stale.
-                if state.may_be_evicted(after, end, evictions) {
+                if state.may_have_evicted_in_range(after, last_key, evictions) {
                     return None;
                 }
                 // Quarantine corrupt records now. If no peer still has such a record, nothing would ever read
                 // it, and it would stay in the record count permanently.
-                for key in corrupt {
-                    let loaded = Loaded { key, stored: Stored::Corrupt, evictions };
+                for key in corrupt_keys {
+                    let loaded = LoadedRecord { key, stored: StoredRecord::Corrupt, evictions };
                     state.look_up(&key, Some(&loaded));
                 }
-                let cached = state.cached_after(after);
-                let cached = cached.take_while(|(key, _)| end.is_none_or(|end| *key <= end));
+                let cached = state.cached_records_after(after);
+                let cached = cached.take_while(|(key, _)| last_key.is_none_or(|last_key| *key <= last_key));
                 // Limit the work under the lock. The cache may have far more than a page, and all requests to
                 // the partition wait for this lock.
                 let cached: Vec<_> = cached.take(items_max).collect();
                 // If the cached records fill the page, end it at the last of them, so that no later cached
                 // record is skipped.
-                let end =
-                    cached.last().filter(|_| cached.len() >= items_max).map_or(end, |(key, _)| Some(*key));
+                let last_key = cached
+                    .last()
+                    .filter(|_| cached.len() >= items_max)
+                    .map_or(last_key, |(key, _)| Some(*key));
                 // Cached states override stored ones. A cached `None` is a deletion, and hides the stored
                 // record.
-                found.extend(cached);
-                found.retain(|key, _| end.is_none_or(|end| *key <= end));
-                let live: Vec<_> = found.into_iter().filter_map(|(key, state)| Some((key, state?))).collect();
-                use_page(state, &live, &end);
-                Some((live, end))
+                records_by_key.extend(cached);
+                records_by_key.retain(|key, _| last_key.is_none_or(|last_key| *key <= last_key));
+                let live: Vec<_> =
+                    records_by_key.into_iter().filter_map(|(key, state)| Some((key, state?))).collect();
+                use_page(state, &live, &last_key);
+                Some((live, last_key))
             });
             if let Some(page) = page {
                 return Ok(page);
@@ -126,39 +130,46 @@ impl Shared {
     }
 
     /// Reads the next page of records from the store, blocking on disk I/O.
-    fn stored_page(
+    fn read_stored_page(
         &self,
         partition: Partition,
         after: Option<Key>,
         items_max: usize,
     ) -> Result<StoredPage, StoreError> {
         let range = RecordKey::range(partition, after);
-        let found = salvage::scan(
+        let scanned = salvage::scan(
             &*self.store,
             Tree::Records,
             (&range.from, &range.to),
             RecordKey::BYTES,
             items_max,
         )?;
-        let is_full = found.iter().filter(|(_, state)| state.is_some()).count() >= items_max;
-        let last = found.last().filter(|_| is_full).map(|(place, _)| RecordKey::decode(place)).transpose()?;
-        let (mut records, mut corrupt) = (Vec::with_capacity(found.len()), Vec::new());
-        for (place, state) in found {
-            let key = RecordKey::decode(&place)?.key;
+        let is_full = scanned.iter().filter(|(_, state)| state.is_some()).count() >= items_max;
+        let last = scanned
+            .last()
+            .filter(|_| is_full)
+            .map(|(store_key, _)| RecordKey::decode(store_key))
+            .transpose()?;
+        let mut records = Vec::with_capacity(scanned.len());
+        let mut corrupt_keys = Vec::new();
+        for (store_key, state) in scanned {
+            let key = RecordKey::decode(&store_key)?.key;
             let stored = match state {
                 // A small record never has a delta, so skip that read.
-                Some(state) if state.len() < self.config.base_bytes_min => Stored::Record(state.into(), None),
-                Some(state) => self.scanned_record(key, state.into())?,
+                Some(state) if state.len() < self.config.base_bytes_min => {
+                    StoredRecord::Intact(state.into(), None)
+                }
+                Some(state) => self.complete_scanned_record(key, state.into())?,
                 // The value is unreadable. Reading the record individually reports the corruption, so that it
                 // is fetched from peers.
-                None => self.stored_record(key)?,
+                None => self.read_stored_record(key)?,
             };
             match stored {
-                Stored::Record(state, _) => records.push((key, state)),
-                Stored::Corrupt => corrupt.push(key),
-                Stored::Nothing => {}
+                StoredRecord::Intact(state, _) => records.push((key, state)),
+                StoredRecord::Corrupt => corrupt_keys.push(key),
+                StoredRecord::Absent => {}
             }
         }
-        Ok(StoredPage { records, corrupt, end: last.map(|last| last.key) })
+        Ok(StoredPage { records, corrupt_keys, last_key: last.map(|last| last.key) })
     }
 }

@@ -1,6 +1,6 @@
 //! Returns the partition summaries that replicas compare: version vectors, record counts and digests.
 
-use sojourn_model::session::{Origin, Partition, Retired, VersionVector};
+use sojourn_model::session::{Origin, Partition, RetiredOrigins, VersionVector};
 
 use crate::engine::Engine;
 use crate::engine::digest::PartitionDigest;
@@ -11,57 +11,87 @@ impl Engine {
     /// so that a peer resends that entry.
     #[must_use]
     pub fn vector(&self, partition: Partition) -> VersionVector {
-        self.shared.cell(partition).map_or_else(VersionVector::new, |cell| {
+        self.shared.partition_cell(partition).map_or_else(VersionVector::new, |cell| {
             cell.state.lock().vectors.advertised(self.shared.env.clock.wall_ms())
         })
     }
 
     /// Returns how many of the entries in `wanted` are not covered by [`Self::vector`].
     #[must_use]
-    pub fn lacking(&self, partition: Partition, wanted: &VersionVector) -> u64 {
-        let Some(cell) = self.shared.cell(partition) else { return 0 };
-        cell.state.lock().vectors.lacking(wanted, || self.shared.env.clock.wall_ms())
+    pub fn count_missing(&self, partition: Partition, wanted: &VersionVector) -> u64 {
+        let Some(cell) = self.shared.partition_cell(partition) else { return 0 };
+        cell.state.lock().vectors.missing_count(wanted, || self.shared.env.clock.wall_ms())
     }
 
     /// Returns the partition's contiguous version vector, and the retired origins that it omits. Unlike the
     /// advertised vector, it counts all rejected and skipped entries as received.
     #[must_use]
-    pub fn held(&self, partition: Partition) -> (VersionVector, Retired) {
-        self.shared.cell(partition).map_or_else(Default::default, |cell| {
+    pub fn contiguous_vector(&self, partition: Partition) -> (VersionVector, RetiredOrigins) {
+        self.shared.partition_cell(partition).map_or_else(Default::default, |cell| {
             let vectors = &cell.state.lock().vectors;
-            let mut held = vectors.contiguous().clone();
-            held.dots.remove(&Origin::RETIRED);
-            (held, vectors.retired().clone())
+            let mut contiguous_dots = vectors.contiguous().clone();
+            contiguous_dots.dots.remove(&Origin::RETIRED);
+            (contiguous_dots, vectors.retired().clone())
         })
     }
 
     /// Returns the highest sequence number that a partition has received from each origin, even if earlier
     /// entries are missing.
     #[must_use]
-    pub fn seen(&self, partition: Partition) -> VersionVector {
-        self.shared.cell(partition).map_or_else(VersionVector::new, |cell| cell.state.lock().vectors.seen())
+    pub fn highest_received(&self, partition: Partition) -> VersionVector {
+        self.shared
+            .partition_cell(partition)
+            .map_or_else(VersionVector::new, |cell| cell.state.lock().vectors.highest_received())
     }
 
     /// Returns the highest writes that any record of a partition may contain. This includes writes whose log
     /// entries have not arrived yet.
     #[must_use]
-    pub fn seen_in_records(&self, partition: Partition) -> VersionVector {
+    pub fn writes_visible_in_partition(&self, partition: Partition) -> VersionVector {
         let now = self.shared.env.clock.monotonic();
         self.shared
-            .cell(partition)
-            .map_or_else(VersionVector::new, |cell| cell.state.lock().seen_in_records(now))
+            .partition_cell(partition)
+            .map_or_else(VersionVector::new, |cell| cell.state.lock().writes_visible_in_partition(now))
     }
 
     /// Returns the number of records in a partition.
     #[must_use]
-    pub fn records(&self, partition: Partition) -> u64 {
-        self.shared.cell(partition).map_or(0, |cell| cell.state.lock().records())
+    pub fn record_count(&self, partition: Partition) -> u64 {
+        self.shared.partition_cell(partition).map_or(0, |cell| cell.state.lock().record_count())
     }
 
     /// Returns a partition's digest, which is updated incrementally. Replicas with the same records have the
     /// same digest.
     #[must_use]
     pub fn digest(&self, partition: Partition) -> PartitionDigest {
-        self.shared.cell(partition).map_or_else(PartitionDigest::default, |cell| cell.state.lock().digest())
+        self.shared
+            .partition_cell(partition)
+            .map_or_else(PartitionDigest::default, |cell| cell.state.lock().digest())
+    }
+}
+
+impl Engine {
+    #[deprecated(note = "renamed to `contiguous_vector`")]
+    #[doc(hidden)]
+    pub fn held(&self, partition: Partition) -> (VersionVector, RetiredOrigins) {
+        self.contiguous_vector(partition)
+    }
+
+    #[deprecated(note = "renamed to `highest_received`")]
+    #[doc(hidden)]
+    pub fn seen(&self, partition: Partition) -> VersionVector {
+        self.highest_received(partition)
+    }
+
+    #[deprecated(note = "renamed to `writes_visible_in_partition`")]
+    #[doc(hidden)]
+    pub fn seen_in_records(&self, partition: Partition) -> VersionVector {
+        self.writes_visible_in_partition(partition)
+    }
+
+    #[deprecated(note = "renamed to `record_count`")]
+    #[doc(hidden)]
+    pub fn records(&self, partition: Partition) -> u64 {
+        self.record_count(partition)
     }
 }

@@ -10,7 +10,7 @@ use crate::engine::log::LogEntry;
 /// A size-limited queue of deferred entries, ordered by due time. An entry that does not fit is dropped, and
 /// gossip delivers it again.
 #[derive(Debug, Default)]
-pub(in crate::engine) struct Deferred {
+pub(in crate::engine) struct DeferredWrites {
     by_due_ms: BTreeMap<u64, Vec<LogEntry>>,
     bytes: usize,
 }
@@ -19,22 +19,22 @@ impl Engine {
     /// Returns the origins that have entries deferred because of a future timestamp.
     #[must_use]
     pub fn deferred_origins(&self) -> BTreeSet<Origin> {
-        self.shared.deferred.lock().by_due_ms.values().flatten().map(|entry| entry.origin).collect()
+        self.shared.deferred_writes.lock().by_due_ms.values().flatten().map(|entry| entry.origin).collect()
     }
 }
 
-impl Deferred {
+impl DeferredWrites {
     /// Adds an entry unless it is already queued. Returns `false` if the entry would exceed `bytes_max`.
     pub(super) fn add(&mut self, due_ms: u64, entry: LogEntry, bytes_max: usize) -> bool {
-        let due = self.by_due_ms.entry(due_ms).or_default();
-        if due.contains(&entry) {
+        let queued = self.by_due_ms.entry(due_ms).or_default();
+        if queued.contains(&entry) {
             return true;
         }
         if self.bytes + entry.bytes() > bytes_max {
             return false;
         }
         self.bytes += entry.bytes();
-        due.push(entry);
+        queued.push(entry);
         true
     }
 

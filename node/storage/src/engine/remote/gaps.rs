@@ -22,10 +22,10 @@ impl Engine {
     #[must_use]
     pub fn gaps(&self) -> Vec<Gap> {
         let mut gaps = Vec::new();
-        for (partition, cell) in (0..).map(Partition).zip(&self.shared.cells) {
+        for (partition, cell) in (0..).map(Partition).zip(&self.shared.partition_cells) {
             let state = cell.state.lock();
-            let open = state.vectors.gaps();
-            gaps.extend(open.map(|(origin, first, last)| Gap { partition, origin, first, last }));
+            let first_gaps = state.vectors.first_gaps();
+            gaps.extend(first_gaps.map(|(origin, first, last)| Gap { partition, origin, first, last }));
         }
         gaps
     }
@@ -33,10 +33,10 @@ impl Engine {
     /// Returns whether this node has any entry in a peer's gap. Also returns `true` if the gap's origin is
     /// retired here.
     #[must_use]
-    pub fn holds_any(&self, gap: Gap) -> bool {
-        self.shared.cell(gap.partition).is_some_and(|cell| {
+    pub fn has_entry_in_gap(&self, gap: Gap) -> bool {
+        self.shared.partition_cell(gap.partition).is_some_and(|cell| {
             let vectors = &cell.state.lock().vectors;
-            let next = vectors.next_held(gap.origin, gap.first);
+            let next = vectors.next_received_seq(gap.origin, gap.first);
             next.is_some_and(|seq| seq <= gap.last) || vectors.retired().contains(gap.origin)
         })
     }
@@ -44,32 +44,56 @@ impl Engine {
     /// Returns whether a partition's version vector covers entries that were rejected or skipped, and are
     /// therefore missing.
     #[must_use]
-    pub fn lacks_some(&self, partition: Partition) -> bool {
-        self.shared.cell(partition).is_some_and(|cell| cell.state.lock().vectors.lacks_some())
+    pub fn has_rejected_or_skipped(&self, partition: Partition) -> bool {
+        self.shared
+            .partition_cell(partition)
+            .is_some_and(|cell| cell.state.lock().vectors.has_rejected_or_skipped())
     }
 
     /// Skips a gap, so that the version vector can advance past it. Call this only if no other node has any
     /// of the gap's entries. An entry that still arrives later is applied.
-    pub fn pass_over(&self, gap: Gap) {
-        let Some(cell) = self.shared.cell(gap.partition) else { return };
+    pub fn skip_gap(&self, gap: Gap) {
+        let Some(cell) = self.shared.partition_cell(gap.partition) else { return };
         let Gap { partition, origin, first, last } = gap;
-        let is_skipped = self.shared.with(cell, |state| {
-            let is_open = state.vectors.skip((origin, first, last));
-            if is_open {
-                state.touch_metadata();
+        let is_skipped = self.shared.with_partition(cell, |state| {
+            let was_still_open = state.vectors.skip_gap((origin, first, last));
+            if was_still_open {
+                state.mark_metadata_changed();
             }
-            is_open
+            was_still_open
         });
         if is_skipped {
-            let (partition, replica, entries) = (partition.0, origin.replica.0, last - first + 1);
+            let partition = partition.0;
+            let replica = origin.replica.0;
+            let entries = last - first + 1;
             sojourn_base::warn!(
                 partition,
                 replica,
                 entries,
                 "entries were lost together with the node that wrote them"
             );
-            cell.advanced.notify_waiters();
-            self.shared.jumped();
+            cell.vector_advanced.notify_waiters();
+            self.shared.notify_unlogged_advance();
         }
+    }
+}
+
+impl Engine {
+    #[deprecated(note = "renamed to `has_entry_in_gap`")]
+    #[doc(hidden)]
+    pub fn holds_any(&self, gap: Gap) -> bool {
+        self.has_entry_in_gap(gap)
+    }
+
+    #[deprecated(note = "renamed to `has_rejected_or_skipped`")]
+    #[doc(hidden)]
+    pub fn lacks_some(&self, partition: Partition) -> bool {
+        self.has_rejected_or_skipped(partition)
+    }
+
+    #[deprecated(note = "renamed to `skip_gap`")]
+    #[doc(hidden)]
+    pub fn pass_over(&self, gap: Gap) {
+        self.skip_gap(gap)
     }
 }

@@ -3,13 +3,21 @@
 //! Both are validated, and then merged into the local records. The order of arrival does not affect the
 //! result.
 
+mod abandon_repair;
 mod apply;
 pub(super) mod deferred;
-mod forgo;
 mod gaps;
 pub(super) mod merge;
 mod states;
 
-pub use apply::{Applied, Refused};
+pub use apply::{AppliedEntries, RejectedEntry};
 pub use gaps::Gap;
-pub use states::Covered;
+pub use states::WriteCoverage;
+
+// Former names of the items above.
+#[allow(deprecated, reason = "released paths keep working")]
+#[doc(hidden)]
+pub use {
+    self::apply::{Applied, Refused},
+    self::states::Covered,
+};

@@ -7,18 +7,18 @@ use bytes::Bytes;
 use sojourn_model::session::{Key, Partition, Session, VersionVector};
 use sojourn_model::validate::replicated::{newest_hlc, validate_state};
 
-use super::merge::Merged;
+use super::merge::MergeOutcome;
 use crate::engine::Engine;
 use crate::engine::error::EngineError;
 use crate::engine::partition::PartitionState;
-use crate::engine::shared::{Cell, Shared, no_partition};
+use crate::engine::shared::{PartitionCell, Shared, unknown_partition_error};
 
 /// Describes which writes are contained in the full states that a peer sent.
 ///
 /// `whole` is a lower bound: the states are guaranteed to contain those writes. `seen` is an upper bound: the
 /// states contain no write beyond it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Covered {
+pub enum WriteCoverage {
     /// The states are not guaranteed to contain any particular write.
     Unknown {
         /// The highest writes that the states may contain.
@@ -41,8 +41,8 @@ pub enum Covered {
     },
 }
 
-impl Covered {
-    fn each_record(&self) -> Option<&VersionVector> {
+impl WriteCoverage {
+    fn guaranteed_writes(&self) -> Option<&VersionVector> {
         match self {
             Self::Unknown { .. } => None,
             Self::EachRecord { whole, .. } | Self::Partition { whole, .. } => Some(whole),
@@ -51,11 +51,11 @@ impl Covered {
 }
 
 /// The result of merging one full state from a peer.
-enum Outcome {
+enum StateOutcome {
     Merged,
-    Refused,
+    Rejected,
     /// The state was not merged, because its timestamp is too far ahead of this node's clock.
-    TooEarly,
+    FutureTimestamp,
 }
 
 impl Engine {
@@ -76,27 +76,30 @@ impl Engine {
         &self,
         partition: Partition,
         states: Vec<(Key, Bytes)>,
-        covered: Covered,
+        covered: WriteCoverage,
     ) -> Result<(), EngineError> {
         let shared = &self.shared;
-        let cell = shared.cell(partition).ok_or_else(|| no_partition(partition))?;
-        if let Covered::Unknown { seen } | Covered::Partition { seen, .. } = &covered
+        let cell = shared.partition_cell(partition).ok_or_else(|| unknown_partition_error(partition))?;
+        if let WriteCoverage::Unknown { seen } | WriteCoverage::Partition { seen, .. } = &covered
             && !sojourn_model::injected_bug!(TokenForgetsTransfers)
         {
             // Record the transfer before any of its records becomes readable, because a reader's causal token
             // must cover the writes in that record.
-            shared.with(cell, |state| state.transfer_arrives(seen, shared.env.clock.monotonic()));
+            shared.with_partition(cell, |state| {
+                state.record_incoming_transfer(seen, shared.env.clock.monotonic())
+            });
         }
-        if cell.state.lock().leftovers().is_some() {
+        if cell.state.lock().pending_cleanup().is_some() {
             return Err(EngineError::not_ready(
                 "the partition was released, and its data is still being deleted",
             ));
         }
-        let (mut refused, mut too_early) = (0usize, 0usize);
+        let mut rejected_count = 0usize;
+        let mut future_count = 0usize;
         for (key, state) in states {
-            shared.wait_for_room().await?;
+            shared.wait_for_write_capacity().await?;
             if self.partition(&key) != partition {
-                refused += 1;
+                rejected_count += 1;
                 continue;
             }
             if state.is_empty() {
@@ -104,33 +107,33 @@ impl Engine {
                 continue;
             }
             match shared.merge_state(cell, key, &state, &covered).await? {
-                Outcome::Merged => {}
-                Outcome::Refused => refused += 1,
-                Outcome::TooEarly => too_early += 1,
+                StateOutcome::Merged => {}
+                StateOutcome::Rejected => rejected_count += 1,
+                StateOutcome::FutureTimestamp => future_count += 1,
             }
         }
-        if refused > 0 {
-            let detail = format!("contains {refused} malformed or invalid records");
-            return Err(EngineError::invalid("states", detail));
+        if rejected_count > 0 {
+            let detail = format!("contains {rejected_count} malformed or invalid records");
+            return Err(EngineError::invalid_argument("states", detail));
         }
-        if too_early > 0 {
-            let detail = format!("{too_early} records have timestamps too far ahead of this node's clock");
+        if future_count > 0 {
+            let detail = format!("{future_count} records have timestamps too far ahead of this node's clock");
             return Err(EngineError::NotReady { detail });
         }
-        if let Covered::Partition { mut whole, .. } = covered {
-            let own = shared.origin();
-            shared.with(cell, |state| {
+        if let WriteCoverage::Partition { mut whole, .. } = covered {
+            let local_origin = shared.origin();
+            shared.with_partition(cell, |state| {
                 // A peer must not advance this node's origin past the last sequence number that this node
                 // assigned. The next local write would be numbered after it, leaving a gap that no node can
                 // fill.
-                let given = state.last_given(&own);
-                whole.dots.entry(own).and_modify(|seq| *seq = given.min(*seq));
+                let last_assigned_seq = state.last_assigned_seq(&local_origin);
+                whole.dots.entry(local_origin).and_modify(|seq| *seq = last_assigned_seq.min(*seq));
                 whole.dots.retain(|_, seq| *seq > 0);
-                state.vectors.join(&whole);
-                state.touch_metadata();
+                state.vectors.merge_transferred(&whole);
+                state.mark_metadata_changed();
             });
-            cell.advanced.notify_waiters();
-            shared.jumped();
+            cell.vector_advanced.notify_waiters();
+            shared.notify_unlogged_advance();
         }
         Ok(())
     }
@@ -138,67 +141,73 @@ impl Engine {
 
 impl Shared {
     /// Marks a record as partial because the transfer's sender has no complete copy of it.
-    fn mark_missing(&self, cell: &Cell, key: Key, covered: &Covered) {
-        let Covered::Partition { whole, .. } = covered else { return };
-        self.with(cell, |partition| partition.mark_missing(key, whole));
+    fn mark_missing(&self, cell: &PartitionCell, key: Key, covered: &WriteCoverage) {
+        let WriteCoverage::Partition { whole, .. } = covered else { return };
+        self.with_partition(cell, |partition| partition.mark_missing(key, whole));
         self.partial_keys.push(key);
     }
 
     async fn merge_state(
         self: &Arc<Self>,
-        cell: &Cell,
+        cell: &PartitionCell,
         key: Key,
         state: &Bytes,
-        covered: &Covered,
-    ) -> Result<Outcome, EngineError> {
-        let Ok(session) = Session::decode(state, &self.decode) else { return Ok(Outcome::Refused) };
+        covered: &WriteCoverage,
+    ) -> Result<StateOutcome, EngineError> {
+        let Ok(session) = Session::decode(state, &self.decode_limits) else {
+            return Ok(StateOutcome::Rejected);
+        };
         let now_ms = self.env.clock.wall_ms();
         if sojourn_model::injected_bug!(TransferDropsRevocations) && session.body().is_none() {
-            return Ok(Outcome::Merged);
+            return Ok(StateOutcome::Merged);
         }
         let mut loaded = None;
         loop {
             let now = self.env.clock.monotonic();
             let merge = |partition: &mut PartitionState| {
-                if validate_state(&session, self.own(partition)).is_err() {
-                    return Err(Outcome::Refused);
+                if validate_state(&session, self.local_writes(partition)).is_err() {
+                    return Err(StateOutcome::Rejected);
                 }
                 // A state with a timestamp too far in the future is not merged, and does not advance this
                 // node's clock.
                 let offset_max_ms = self.config.clock_offset_max_ms;
-                if self.clock.lock().observe(newest_hlc(&session), now_ms, offset_max_ms).is_err() {
-                    return Err(Outcome::TooEarly);
+                if self.hlc.lock().observe(newest_hlc(&session), now_ms, offset_max_ms).is_err() {
+                    return Err(StateOutcome::FutureTimestamp);
                 }
-                match self.merge_into(partition, key, session.clone(), loaded.as_ref(), now_ms) {
-                    Ok(Merged::Cold { evictions }) => return Ok(Some(evictions)),
+                match self.compute_merge(partition, key, session.clone(), loaded.as_ref(), now_ms) {
+                    Ok(MergeOutcome::CacheMiss { evictions }) => return Ok(Some(evictions)),
                     // The session's retention period has ended, so a lost copy no longer needs repair.
-                    Ok(Merged::TooLate) => partition.forgo(key),
+                    Ok(MergeOutcome::PastRetention) => partition.abandon_repair(key),
                     // Ignore a state that may be missing some of a lost record's writes. The record stays
                     // lost.
-                    Ok(_) if !partition.may_restore(&key, covered.each_record(), now) => {}
-                    Ok(Merged::Changed(change)) => {
+                    Ok(_) if !partition.try_accept_restore(&key, covered.guaranteed_writes(), now) => {}
+                    Ok(MergeOutcome::Changed(change)) => {
                         self.apply_change(partition, key, change);
                         // The log has no entry for this change, so only a checkpoint can make it durable.
-                        partition.not_logged(key);
-                        if let Covered::EachRecord { whole, seen } = covered
+                        partition.mark_unlogged(key);
+                        if let WriteCoverage::EachRecord { whole, seen } = covered
                             && !sojourn_model::injected_bug!(TokenForgetsRepairs)
                         {
-                            partition.merged_ahead(key, (whole, seen), now);
+                            partition.record_state_merge(key, (whole, seen), now);
                         }
                     }
-                    Ok(Merged::Unchanged) if session.complete => partition.mark_whole(&key),
-                    Ok(Merged::Unchanged) => {}
-                    Err(_) => return Err(Outcome::Refused),
+                    Ok(MergeOutcome::Unchanged) if session.complete => partition.mark_complete(&key),
+                    Ok(MergeOutcome::Unchanged) => {}
+                    Err(_) => return Err(StateOutcome::Rejected),
                 }
                 Ok(None)
             };
-            match self.with(cell, merge) {
-                Ok(Some(evictions)) => loaded = Some(self.load(key, evictions).await?),
+            match self.with_partition(cell, merge) {
+                Ok(Some(evictions)) => loaded = Some(self.load_record(key, evictions).await?),
                 Ok(None) => break,
-                Err(left_out) => return Ok(left_out),
+                Err(outcome) => return Ok(outcome),
             }
         }
-        self.evict_from(cell);
-        Ok(Outcome::Merged)
+        self.evict_a_few_records(cell);
+        Ok(StateOutcome::Merged)
     }
 }
+
+#[deprecated(note = "renamed to `WriteCoverage`")]
+#[doc(hidden)]
+pub type Covered = WriteCoverage;

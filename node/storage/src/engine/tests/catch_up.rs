@@ -18,13 +18,15 @@ impl Spawn for CountingSpawn {
 }
 
 #[tokio::test(start_paused = true)]
-async fn catching_up_reads_each_block_about_once_however_many_partitions_share_it() {
-    let mut node = Node::new(1);
+async fn catch_up_reads_each_block_about_once_across_partitions() {
+    let mut node = TestNode::new(1);
     node.config.partition_count = 64;
     let engine = node.open();
     for round in 0..4 {
         for number in 0..255 {
-            run(&engine, number, if round == 0 { create() } else { count(1) }).await.unwrap();
+            run_command(&engine, number, if round == 0 { create_command() } else { add_to_counter(1) })
+                .await
+                .unwrap();
         }
     }
     let origin = engine.origin();
@@ -33,7 +35,7 @@ async fn catching_up_reads_each_block_about_once_however_many_partitions_share_i
     let blocks = node.disk.keys(crate::store::Tree::Log).len() as u64;
 
     let spawn = Arc::new(CountingSpawn::default());
-    let engine = node.open_with(Arc::new(node.disk.open()), spawn.clone());
+    let engine = node.open_with_store_and_spawner(Arc::new(node.disk.open()), spawn.clone());
     let mut ranges: Vec<_> = (0..64)
         .map(|number| LogRange { partition: Partition(number), origin, after: 0, until: 16 })
         .collect();
@@ -44,7 +46,7 @@ async fn catching_up_reads_each_block_about_once_however_many_partitions_share_i
         assert!(page.entries.iter().map(LogEntry::bytes).sum::<usize>() <= 16 << 10);
         entries += page.entries.len();
         for range in &mut ranges {
-            range.after = page.reached.get(&(range.partition, origin)).copied().unwrap_or(range.after);
+            range.after = page.read_up_to.get(&(range.partition, origin)).copied().unwrap_or(range.after);
         }
         ranges.retain(|range| range.after < range.until);
     }
@@ -54,17 +56,17 @@ async fn catching_up_reads_each_block_about_once_however_many_partitions_share_i
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_throttle_holds_writes_back_but_not_revocations() {
-    let node = Node::new(1);
+async fn throttle_delays_writes_but_not_revocations() {
+    let node = TestNode::new(1);
     let engine = node.open();
-    run(&engine, 1, create()).await.unwrap();
-    run(&engine, 2, create()).await.unwrap();
+    run_command(&engine, 1, create_command()).await.unwrap();
+    run_command(&engine, 2, create_command()).await.unwrap();
     engine.throttle(Duration::from_millis(START_MS + 300));
 
-    assert!(engine.try_execute(key(1), &count(1), &ExecuteOptions::default()).is_none());
-    let mut write = Box::pin(run(&engine, 1, count(1)));
+    assert!(engine.try_execute(key(1), &add_to_counter(1), &ExecuteOptions::default()).is_none());
+    let mut write = Box::pin(run_command(&engine, 1, add_to_counter(1)));
     assert!(futures::poll!(&mut write).is_pending());
-    assert!(futures::poll!(Box::pin(run(&engine, 2, revoke()))).is_ready());
+    assert!(futures::poll!(Box::pin(run_command(&engine, 2, revoke_command()))).is_ready());
 
     engine.throttle(Duration::ZERO);
     assert!(matches!(futures::poll!(&mut write), std::task::Poll::Ready(Ok(_))));

@@ -1,103 +1,105 @@
 use super::*;
 
-fn told(state: ClockState, expected_ms: Option<i64>) -> ClockVerdict {
+fn clock_verdict(state: ClockState, expected_ms: Option<i64>) -> ClockVerdict {
     ClockVerdict { state, offset_ms: 0, expected_ms }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_clock_that_is_off_stamps_nothing() {
-    let node = Node::new(1);
+async fn rejects_writes_while_clock_is_out_of_sync() {
+    let node = TestNode::new(1);
     let engine = node.open();
-    run(&engine, 1, create()).await.unwrap();
+    run_command(&engine, 1, create_command()).await.unwrap();
     let before = engine.vector(engine.partition(&key(1)));
-    engine.set_clock(told(ClockState::Off, None));
-    let refused = run(&engine, 1, set("a", "b")).await;
+    engine.set_clock(clock_verdict(ClockState::Off, None));
+    let rejected = run_command(&engine, 1, set_attribute("a", "b")).await;
     assert!(
-        matches!(&refused, Err(EngineError::NotReady { detail }) if detail.contains("clock")),
-        "{refused:?}"
+        matches!(&rejected, Err(EngineError::NotReady { detail }) if detail.contains("clock")),
+        "{rejected:?}"
     );
     assert_eq!(engine.vector(engine.partition(&key(1))), before);
     for state in [ClockState::Disputed, ClockState::Agreed, ClockState::Unheard, ClockState::Alone] {
-        engine.set_clock(told(state, None));
-        run(&engine, 1, set("a", "b")).await.unwrap();
+        engine.set_clock(clock_verdict(state, None));
+        run_command(&engine, 1, set_attribute("a", "b")).await.unwrap();
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_jump_is_noticed_by_the_first_call_after_it() {
-    let node = Node::new(1);
+async fn first_request_after_clock_jump_detects_it() {
+    let node = TestNode::new(1);
     let engine = node.open();
     // The test's wall and monotonic clocks are equal, so an expected difference above the allowed offset
     // looks like a jump.
     for (expected_ms, is_trusted) in [(0, true), (500, true), (-500, true), (501, false), (-501, false)] {
-        engine.set_clock(told(ClockState::Agreed, Some(expected_ms)));
+        engine.set_clock(clock_verdict(ClockState::Agreed, Some(expected_ms)));
         assert_eq!(engine.trusted_wall_ms().is_ok(), is_trusted, "{expected_ms}");
     }
     let off = engine.trusted_wall_ms().unwrap_err();
     assert_eq!(off, ClockError::Off { offset_ms: 501, offset_max_ms: 500 });
-    assert!(matches!(run(&engine, 1, create()).await, Err(EngineError::NotReady { .. })));
+    assert!(matches!(run_command(&engine, 1, create_command()).await, Err(EngineError::NotReady { .. })));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_clock_that_nobody_confirms_removes_nothing() {
-    let node = Node::new(1);
+async fn sweep_deletes_nothing_while_clock_is_unverified() {
+    let node = TestNode::new(1);
     let engine = node.open();
-    run(&engine, 1, create()).await.unwrap();
+    run_command(&engine, 1, create_command()).await.unwrap();
     node.clock.0.fetch_add(24 * 3_600_000, Ordering::Relaxed);
     use ClockState::{Agreed, Alone, Disputed, Off, Unheard};
-    for (state, is_held) in [(Unheard, true), (Disputed, true), (Off, true), (Agreed, false)] {
-        engine.set_clock(told(state, None));
+    for (state, should_exist) in [(Unheard, true), (Disputed, true), (Off, true), (Agreed, false)] {
+        engine.set_clock(clock_verdict(state, None));
         engine.shared.sweep(engine.partition(&key(1)), u64::MAX).await.unwrap();
-        assert_eq!(engine.read(key(1)).await.unwrap().is_some(), is_held, "{state:?}");
+        assert_eq!(engine.read(key(1)).await.unwrap().is_some(), should_exist, "{state:?}");
     }
-    run(&engine, 2, create()).await.unwrap();
+    run_command(&engine, 2, create_command()).await.unwrap();
     node.clock.0.fetch_add(24 * 3_600_000, Ordering::Relaxed);
-    engine.set_clock(told(Alone, None));
+    engine.set_clock(clock_verdict(Alone, None));
     engine.shared.sweep(engine.partition(&key(2)), u64::MAX).await.unwrap();
     assert!(engine.read(key(2)).await.unwrap().is_none());
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_start_with_a_wrong_clock_forgets_nothing() {
-    let node = Node::new(1);
+async fn startup_with_wrong_clock_keeps_records() {
+    let node = TestNode::new(1);
     let engine = node.open();
-    run(&engine, 1, create()).await.unwrap();
+    run_command(&engine, 1, create_command()).await.unwrap();
     engine.shutdown().await;
     node.clock.0.fetch_add(24 * 3_600_000, Ordering::Relaxed);
-    let engine = node.crash(engine);
+    let engine = node.crash_and_reopen(engine);
     assert!(engine.read(key(1)).await.unwrap().is_some());
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_comes_from_others_is_kept_whatever_the_clock_says() {
-    let (node, other) = (Node::new(1), Node::new(2));
-    let (engine, writer) = (node.open(), other.open());
-    run(&writer, 1, create()).await.unwrap();
+async fn applies_remote_entries_while_clock_is_out_of_sync() {
+    let node = TestNode::new(1);
+    let other = TestNode::new(2);
+    let engine = node.open();
+    let writer = other.open();
+    run_command(&writer, 1, create_command()).await.unwrap();
     node.clock.0.fetch_add(24 * 3_600_000, Ordering::Relaxed);
-    engine.set_clock(told(ClockState::Off, None));
-    engine.apply(all_entries(&writer).await).await.unwrap();
+    engine.set_clock(clock_verdict(ClockState::Off, None));
+    engine.apply(all_log_entries(&writer).await).await.unwrap();
     assert!(engine.read(key(1)).await.unwrap().is_some());
 }
 
 #[tokio::test(start_paused = true)]
-async fn once_the_log_has_forgotten_a_wrong_clock_a_start_does_not_wait_for_its_time() {
+async fn startup_ignores_future_timestamps_once_truncated_from_log() {
     const AHEAD_MS: u64 = 3_600_000;
-    let mut node = Node::new(1);
+    let mut node = TestNode::new(1);
     node.config.log_disk_bytes_max = 4 * 1_024;
     node.config.log_memory_bytes_max = 0;
     let engine = node.open();
     node.clock.0.fetch_add(AHEAD_MS, Ordering::Relaxed);
-    run(&engine, 1, create()).await.unwrap();
+    run_command(&engine, 1, create_command()).await.unwrap();
     node.clock.0.fetch_sub(AHEAD_MS, Ordering::Relaxed);
-    run(&engine, 2, create()).await.unwrap();
-    engine.set_clock(told(ClockState::Agreed, None));
-    run(&engine, 3, create()).await.unwrap();
+    run_command(&engine, 2, create_command()).await.unwrap();
+    engine.set_clock(clock_verdict(ClockState::Agreed, None));
+    run_command(&engine, 3, create_command()).await.unwrap();
     engine.shutdown().await;
-    let engine = node.crash(engine);
+    let engine = node.crash_and_reopen(engine);
     assert_eq!(engine.earlier_wall_ms(), START_MS + AHEAD_MS, "the log holds such a write");
-    engine.set_clock(told(ClockState::Agreed, None));
+    engine.set_clock(clock_verdict(ClockState::Agreed, None));
     for number in 0..400 {
-        run(&engine, 2, set("a", &number.to_string())).await.unwrap();
+        run_command(&engine, 2, set_attribute("a", &number.to_string())).await.unwrap();
     }
     engine.shared.checkpoint().await.unwrap();
     engine.shutdown().await;
@@ -106,19 +108,21 @@ async fn once_the_log_has_forgotten_a_wrong_clock_a_start_does_not_wait_for_its_
 }
 
 #[tokio::test(start_paused = true)]
-async fn writes_by_a_clock_that_was_wrong_hold_up_no_later_ones() {
+async fn future_timestamps_do_not_delay_writes_after_clock_correction() {
     const AHEAD_MS: u64 = 3_600_000;
-    let (node, other) = (Node::new(1), Node::new(2));
-    let (engine, peer) = (node.open(), other.open());
-    run(&engine, 1, create()).await.unwrap();
+    let node = TestNode::new(1);
+    let other = TestNode::new(2);
+    let engine = node.open();
+    let peer = other.open();
+    run_command(&engine, 1, create_command()).await.unwrap();
     node.clock.0.fetch_add(AHEAD_MS, Ordering::Relaxed);
-    run(&engine, 2, create()).await.unwrap();
+    run_command(&engine, 2, create_command()).await.unwrap();
     node.clock.0.fetch_sub(AHEAD_MS, Ordering::Relaxed);
-    run(&engine, 3, create()).await.unwrap();
-    engine.set_clock(told(ClockState::Agreed, None));
-    run(&engine, 4, create()).await.unwrap();
+    run_command(&engine, 3, create_command()).await.unwrap();
+    engine.set_clock(clock_verdict(ClockState::Agreed, None));
+    run_command(&engine, 4, create_command()).await.unwrap();
     assert_eq!(engine.last_stamp() >> 16, START_MS);
-    let applied = peer.apply(all_entries(&engine).await).await.unwrap();
+    let applied = peer.apply(all_log_entries(&engine).await).await.unwrap();
     let arrived: Vec<Key> = applied.new.iter().map(|entry| entry.key).collect();
     assert_eq!(
         (arrived, applied.held),

@@ -4,11 +4,11 @@ use proptest::prelude::*;
 
 use super::*;
 
-fn command() -> impl Strategy<Value = (u8, Command)> {
+fn any_key_and_command() -> impl Strategy<Value = (u8, Command)> {
     let command = prop_oneof![
-        Just(create()),
-        "[ab]".prop_map(|name| set(&name, "value")),
-        (-3i64..4).prop_map(count),
+        Just(create_command()),
+        "[ab]".prop_map(|name| set_attribute(&name, "value")),
+        (-3i64..4).prop_map(add_to_counter),
         Just(Command::Touch),
         Just(Command::Revoke { reason: "end".into() }),
     ];
@@ -23,25 +23,25 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(48))]
 
     #[test]
-    fn engines_converge_whatever_the_order(
-        commands in prop::collection::vec((any::<bool>(), command()), 1..40),
+    fn engines_converge_in_any_delivery_order(
+        commands in prop::collection::vec((any::<bool>(), any_key_and_command()), 1..40),
         order in any::<prop::sample::Index>(),
         checkpoint_at in 0usize..40,
     ) {
         block_on(async {
-            let nodes = [Node::new(1), Node::new(2)];
+            let nodes = [TestNode::new(1), TestNode::new(2)];
             let engines = [nodes[0].open(), nodes[1].open()];
             for (at, (first, (number, command))) in commands.into_iter().enumerate() {
                 let engine = &engines[usize::from(first)];
-                let _ = run(engine, number, command).await;
+                let _ = run_command(engine, number, command).await;
                 if at == checkpoint_at {
                     engine.shared.checkpoint().await.unwrap();
                 }
                 for partition in [Partition(0), Partition(1)] {
-                    assert_eq!(recomputed(engine, partition).await, engine.digest(partition));
+                    assert_eq!(recompute_digest(engine, partition).await, engine.digest(partition));
                 }
             }
-            let sent = [all_entries(&engines[0]).await, all_entries(&engines[1]).await];
+            let sent = [all_log_entries(&engines[0]).await, all_log_entries(&engines[1]).await];
             for (engine, mut entries) in [(&engines[1], sent[0].clone()), (&engines[0], sent[1].clone())] {
                 let turn = if entries.is_empty() { 0 } else { order.index(entries.len()) };
                 entries.rotate_left(turn);
@@ -52,7 +52,7 @@ proptest! {
             for partition in [Partition(0), Partition(1)] {
                 assert_eq!(engines[0].digest(partition), engines[1].digest(partition));
                 assert_eq!(engines[0].vector(partition), engines[1].vector(partition));
-                assert_eq!(recomputed(&engines[0], partition).await, engines[0].digest(partition));
+                assert_eq!(recompute_digest(&engines[0], partition).await, engines[0].digest(partition));
             }
         });
     }

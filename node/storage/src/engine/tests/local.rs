@@ -3,110 +3,138 @@
 use super::*;
 
 #[tokio::test]
-async fn ids_are_never_used_again() {
-    let node = Node::new(1);
+async fn session_ids_are_never_reused() {
+    let node = TestNode::new(1);
     let engine = node.open();
-    assert!(matches!(run(&engine, 1, set("a", "b")).await, Err(EngineError::Refused(StepError::NotFound))));
-    run(&engine, 1, create()).await.unwrap();
-    assert!(matches!(run(&engine, 1, create()).await, Err(EngineError::Refused(StepError::AlreadyExists))));
-    let first = run(&engine, 1, Command::Revoke { reason: "logout".into() }).await.unwrap();
-    let again = run(&engine, 1, Command::Revoke { reason: "other".into() }).await.unwrap();
+    assert!(matches!(
+        run_command(&engine, 1, set_attribute("a", "b")).await,
+        Err(EngineError::Refused(StepError::NotFound))
+    ));
+    run_command(&engine, 1, create_command()).await.unwrap();
+    assert!(matches!(
+        run_command(&engine, 1, create_command()).await,
+        Err(EngineError::Refused(StepError::AlreadyExists))
+    ));
+    let first = run_command(&engine, 1, Command::Revoke { reason: "logout".into() }).await.unwrap();
+    let again = run_command(&engine, 1, Command::Revoke { reason: "other".into() }).await.unwrap();
     assert_eq!((again.reply, again.dot), (first.reply, None));
-    assert!(matches!(run(&engine, 1, create()).await, Err(EngineError::Refused(StepError::Revoked))));
-    assert!(matches!(run(&engine, 1, set("a", "b")).await, Err(EngineError::Refused(StepError::Revoked))));
-    run(&engine, 2, create()).await.unwrap();
+    assert!(matches!(
+        run_command(&engine, 1, create_command()).await,
+        Err(EngineError::Refused(StepError::Revoked))
+    ));
+    assert!(matches!(
+        run_command(&engine, 1, set_attribute("a", "b")).await,
+        Err(EngineError::Refused(StepError::Revoked))
+    ));
+    run_command(&engine, 2, create_command()).await.unwrap();
     node.clock.0.fetch_add(1_800_000, Ordering::Relaxed);
-    assert!(matches!(run(&engine, 2, Command::Touch).await, Err(EngineError::Refused(StepError::Expired))));
-    assert!(matches!(run(&engine, 2, create()).await, Err(EngineError::Refused(StepError::Revoked))));
+    assert!(matches!(
+        run_command(&engine, 2, Command::Touch).await,
+        Err(EngineError::Refused(StepError::Expired))
+    ));
+    assert!(matches!(
+        run_command(&engine, 2, create_command()).await,
+        Err(EngineError::Refused(StepError::Revoked))
+    ));
 }
 
 #[tokio::test]
-async fn a_retry_with_the_same_key_has_one_effect() {
-    let node = Node::new(1);
+async fn retry_with_same_idempotency_key_applies_once() {
+    let node = TestNode::new(1);
     let engine = node.open();
-    run(&engine, 1, create()).await.unwrap();
-    let options = ExecuteOptions { idempotency_key: Some(Bytes::from_static(b"once")), ..synced() };
-    let first = engine.execute(key(1), count(5), &options).await.unwrap();
-    let again = engine.execute(key(1), count(5), &options).await.unwrap();
+    run_command(&engine, 1, create_command()).await.unwrap();
+    let options = ExecuteOptions { idempotency_key: Some(Bytes::from_static(b"once")), ..synced_options() };
+    let first = engine.execute(key(1), add_to_counter(5), &options).await.unwrap();
+    let again = engine.execute(key(1), add_to_counter(5), &options).await.unwrap();
     assert_eq!((again.dot, again.state), (first.dot, first.state.clone()));
-    let session = Session::decode(&first.state, &engine.shared.decode).unwrap();
+    let session = Session::decode(&first.state, &engine.shared.decode_limits).unwrap();
     assert_eq!(session.body().unwrap().counters["n"].value(), 5);
 }
 
 #[tokio::test]
-async fn what_is_beyond_a_limit_changes_nothing() {
-    let mut node = Node::new(1);
+async fn write_exceeding_limit_changes_nothing() {
+    let mut node = TestNode::new(1);
     node.config.limits.attributes_max = 1;
     let engine = node.open();
-    run(&engine, 1, create()).await.unwrap();
-    run(&engine, 1, set("a", "b")).await.unwrap();
-    let (digest, vector) = (engine.digest(Partition(0)), engine.vector(Partition(0)));
-    let refused = run(&engine, 1, set("c", "d")).await;
+    run_command(&engine, 1, create_command()).await.unwrap();
+    run_command(&engine, 1, set_attribute("a", "b")).await.unwrap();
+    let digest = engine.digest(Partition(0));
+    let vector = engine.vector(Partition(0));
+    let rejected = run_command(&engine, 1, set_attribute("c", "d")).await;
     assert!(
-        matches!(refused, Err(EngineError::Refused(StepError::LimitExceeded { limit: 1, actual: 2, .. }))),
-        "{refused:?}"
+        matches!(rejected, Err(EngineError::Refused(StepError::LimitExceeded { limit: 1, actual: 2, .. }))),
+        "{rejected:?}"
     );
     assert_eq!((engine.digest(Partition(0)), engine.vector(Partition(0))), (digest, vector));
 }
 
 #[tokio::test]
-async fn a_check_refuses_what_the_command_would_be_refused_for_and_changes_nothing() {
-    let mut node = Node::new(1);
+async fn dry_run_matches_execute_and_changes_nothing() {
+    let mut node = TestNode::new(1);
     node.config.limits.attributes_max = 1;
     let engine = node.open();
-    run(&engine, 1, create()).await.unwrap();
-    run(&engine, 1, set("a", "b")).await.unwrap();
-    run(&engine, 2, create()).await.unwrap();
-    run(&engine, 2, revoke()).await.unwrap();
+    run_command(&engine, 1, create_command()).await.unwrap();
+    run_command(&engine, 1, set_attribute("a", "b")).await.unwrap();
+    run_command(&engine, 2, create_command()).await.unwrap();
+    run_command(&engine, 2, revoke_command()).await.unwrap();
     for (number, command) in [
-        (1, create()),
-        (1, set("a", "c")),
-        (1, set("c", "d")),
-        (2, set("a", "b")),
-        (3, set("a", "b")),
-        (3, create()),
+        (1, create_command()),
+        (1, set_attribute("a", "c")),
+        (1, set_attribute("c", "d")),
+        (2, set_attribute("a", "b")),
+        (3, set_attribute("a", "b")),
+        (3, create_command()),
     ] {
         let before = (engine.digest(Partition(0)), engine.vector(Partition(0)));
-        let checked = engine.check(key(number), &command, &synced()).await;
+        let checked = engine.dry_run(key(number), &command, &synced_options()).await;
         assert_eq!((engine.digest(Partition(0)), engine.vector(Partition(0))), before);
-        let told = |error: EngineError| error.to_string();
-        let refused = run(&engine, number, command).await.map(drop);
-        assert_eq!(checked.map_err(told), refused.map_err(told));
+        let error_text = |error: EngineError| error.to_string();
+        let executed = run_command(&engine, number, command).await.map(drop);
+        assert_eq!(checked.map_err(error_text), executed.map_err(error_text));
     }
 }
 
 #[tokio::test]
-async fn more_than_the_cache_holds_is_readable() {
-    let mut node = Node::new(1);
+async fn evicted_records_remain_readable() {
+    let mut node = TestNode::new(1);
     node.config.cache_bytes_max = 4_096;
     let engine = node.open();
     for number in 0..200 {
-        run(&engine, number, create()).await.unwrap();
-        run(&engine, number, set("a", &number.to_string())).await.unwrap();
+        run_command(&engine, number, create_command()).await.unwrap();
+        run_command(&engine, number, set_attribute("a", &number.to_string())).await.unwrap();
     }
     engine.shared.checkpoint().await.unwrap();
-    engine.shared.evict();
+    engine.shared.evict_until_within_limit();
     assert!(engine.stats().cache_bytes <= 4_096, "{:?}", engine.stats());
     for number in 0..200 {
-        assert_eq!(attribute(&engine, number, "a").await.unwrap(), number.to_string());
+        assert_eq!(read_attribute(&engine, number, "a").await.unwrap(), number.to_string());
     }
     assert!(engine.stats().cache_bytes <= 4_096 + 1_024, "{:?}", engine.stats());
     assert_eq!(engine.scan(Partition(0), None, 1_000).await.unwrap().len(), 128);
-    assert_eq!(recomputed(&engine, Partition(1)).await, engine.digest(Partition(1)));
-    assert!(matches!(run(&engine, 7, create()).await, Err(EngineError::Refused(StepError::AlreadyExists))));
+    assert_eq!(recompute_digest(&engine, Partition(1)).await, engine.digest(Partition(1)));
+    assert!(matches!(
+        run_command(&engine, 7, create_command()).await,
+        Err(EngineError::Refused(StepError::AlreadyExists))
+    ));
 }
 
 #[tokio::test]
-async fn a_page_is_bounded_wherever_the_records_are() {
-    const ITEMS: usize = 7;
-    let mut node = Node::new(1);
+async fn page_size_is_bounded_for_cached_and_stored_records() {
+    const RECORDS_PER_PAGE: usize = 7;
+    let mut node = TestNode::new(1);
     node.config.cache_bytes_max = 4_096;
     let engine = node.open();
     let walk = async || {
-        let (mut after, mut all) = (None, Vec::new());
+        let mut after = None;
+        let mut all = Vec::new();
         loop {
-            let (page, end) = engine.shared.page(Partition(0), after, ITEMS, |_, _, _| {}).await.unwrap();
-            assert!(page.len() <= 2 * ITEMS, "every call of the partition waits for {} records", page.len());
+            let (page, end) =
+                engine.shared.read_page(Partition(0), after, RECORDS_PER_PAGE, |_, _, _| {}).await.unwrap();
+            assert!(
+                page.len() <= 2 * RECORDS_PER_PAGE,
+                "every call of the partition waits for {} records",
+                page.len()
+            );
             all.extend(page.into_iter().map(|(key, _)| key));
             match end {
                 Some(end) => after = Some(end),
@@ -121,24 +149,24 @@ async fn a_page_is_bounded_wherever_the_records_are() {
         keys
     };
     for number in 0..100 {
-        run(&engine, number, create()).await.unwrap();
+        run_command(&engine, number, create_command()).await.unwrap();
     }
     assert_eq!(walk().await, keys(0..100), "in memory");
     engine.shared.checkpoint().await.unwrap();
-    engine.shared.evict();
+    engine.shared.evict_until_within_limit();
     assert_eq!(walk().await, keys(0..100), "on the disk");
     for number in 100..200 {
-        run(&engine, number, create()).await.unwrap();
+        run_command(&engine, number, create_command()).await.unwrap();
     }
     assert_eq!(walk().await, keys(0..200), "some here and some there");
 }
 
 #[tokio::test]
 async fn records_past_their_deadline_are_removed() {
-    let node = Node::new(1);
+    let node = TestNode::new(1);
     let engine = node.open();
     engine.set_clock(ClockVerdict { state: ClockState::Alone, ..ClockVerdict::default() });
-    run(&engine, 1, create()).await.unwrap();
+    run_command(&engine, 1, create_command()).await.unwrap();
     engine.shared.checkpoint().await.unwrap();
     node.clock.0.fetch_add(3_600_000 + 60_500, Ordering::Relaxed);
     engine.shared.sweep(Partition(0), u64::MAX).await.unwrap();
@@ -147,112 +175,116 @@ async fn records_past_their_deadline_are_removed() {
     engine.shared.sweep(Partition(0), u64::MAX).await.unwrap();
     assert_eq!(engine.digest(Partition(0)), PartitionDigest::default());
     engine.shutdown().await;
-    let engine = node.crash(engine);
+    let engine = node.crash_and_reopen(engine);
     assert!(engine.read(key(1)).await.unwrap().is_none());
 }
 
 #[tokio::test]
-async fn pain_9_neither_tombstones_nor_counts_of_them_grow_for_ever() {
-    let node = Node::new(1);
+async fn tombstones_and_version_vectors_stay_bounded() {
+    let node = TestNode::new(1);
     let engine = node.open();
     engine.set_clock(ClockVerdict { state: ClockState::Alone, ..ClockVerdict::default() });
-    let mut most = 0;
+    let mut peak_records = 0;
     for generation in 0..5 {
         for number in generation * 50..(generation + 1) * 50 {
-            run(&engine, number, create()).await.unwrap();
-            run(&engine, number, revoke()).await.unwrap();
+            run_command(&engine, number, create_command()).await.unwrap();
+            run_command(&engine, number, revoke_command()).await.unwrap();
         }
         engine.shared.checkpoint().await.unwrap();
-        most = most.max(engine.stats().records);
+        peak_records = peak_records.max(engine.stats().records);
         node.clock.0.fetch_add(3_600_000 + 60_501, Ordering::Relaxed);
         for partition in engine.config().partitions() {
             engine.shared.sweep(partition, u64::MAX).await.unwrap();
         }
         assert_eq!(engine.stats().records, 0, "no peer was asked, and none is needed");
     }
-    assert_eq!(most, 50, "no more at a time than lived within one lifetime");
+    assert_eq!(peak_records, 50, "no more at a time than lived within one lifetime");
     engine.shutdown().await;
-    let engine = node.crash(engine);
+    let engine = node.crash_and_reopen(engine);
     assert_eq!(engine.stats().records, 0);
     let vectors = engine.config().partitions().map(|partition| engine.vector(partition).dots.len());
     assert_eq!(vectors.max(), Some(1), "one entry for the one writer, however much it wrote");
 }
 
 #[tokio::test]
-async fn a_reader_that_lags_skips_and_knows_how_much() {
-    let mut node = Node::new(1);
+async fn lagging_commit_reader_skips_entries_and_counts_them() {
+    let mut node = TestNode::new(1);
     node.config.feed_bytes_max = 1_000;
     let engine = node.open();
-    let (mut slow, mut fast) = (engine.commits(), engine.commits());
+    let mut slow = engine.subscribe_commits();
+    let mut fast = engine.subscribe_commits();
     let mut seen = 0;
     for number in 0..100 {
-        run(&engine, number, create()).await.unwrap();
+        run_command(&engine, number, create_command()).await.unwrap();
         seen += fast.next().await.len();
     }
-    assert_eq!((seen, fast.skipped()), (100, 0));
+    assert_eq!((seen, fast.skipped_count()), (100, 0));
     let late = slow.next().await;
-    assert_eq!(late.len() as u64 + slow.skipped(), 100);
+    assert_eq!(late.len() as u64 + slow.skipped_count(), 100);
     assert!(late.iter().map(|entry| entry.bytes()).sum::<usize>() <= 1_000);
     assert!(late.last().is_some_and(|entry| entry.key == key(99)), "the newest are kept");
-    run(&engine, 100, create()).await.unwrap();
+    run_command(&engine, 100, create_command()).await.unwrap();
     assert_eq!(slow.next().await.len(), 1);
 }
 
 #[tokio::test]
-async fn a_change_that_needs_no_wait_is_made_at_once_and_any_other_is_left_alone() {
-    let node = Node::new(1);
+async fn try_execute_runs_only_commands_that_need_no_wait() {
+    let node = TestNode::new(1);
     let engine = node.open();
-    let now =
+    let try_now =
         |number, command: &Command| engine.try_execute(key(number), command, &ExecuteOptions::default());
-    assert!(now(1, &set("a", "b")).is_none(), "there is no session");
-    run(&engine, 1, create()).await.unwrap();
-    assert!(now(1, &set("a", "b")).is_some_and(|(done, block)| done.dot.is_some() && block.is_some()));
-    assert_eq!(attribute(&engine, 1, "a").await.unwrap(), "b");
+    assert!(try_now(1, &set_attribute("a", "b")).is_none(), "there is no session");
+    run_command(&engine, 1, create_command()).await.unwrap();
     assert!(
-        now(1, &Command::Touch).is_some_and(|(done, block)| done.dot.is_none() && block.is_none()),
+        try_now(1, &set_attribute("a", "b"))
+            .is_some_and(|(done, block)| done.dot.is_some() && block.is_some())
+    );
+    assert_eq!(read_attribute(&engine, 1, "a").await.unwrap(), "b");
+    assert!(
+        try_now(1, &Command::Touch).is_some_and(|(done, block)| done.dot.is_none() && block.is_none()),
         "it has just been used"
     );
     let expire = Command::touch(None, true);
-    assert!(now(1, &expire).is_some_and(|(_, block)| block.is_none()), "its deadline is the same");
+    assert!(try_now(1, &expire).is_some_and(|(_, block)| block.is_none()), "its deadline is the same");
     let synced = ExecuteOptions { durability: Durability::Synced, ..ExecuteOptions::default() };
     assert!(engine.try_execute(key(1), &expire, &synced).is_none(), "that deadline may not be synced yet");
     let nothing = Command::Update(Update::default());
-    assert!(now(1, &nothing).is_none(), "what it found done may not be on the disk yet");
-    run(&engine, 1, revoke()).await.unwrap();
-    assert!(now(1, &set("a", "c")).is_none());
+    assert!(try_now(1, &nothing).is_none(), "what it found done may not be on the disk yet");
+    run_command(&engine, 1, revoke_command()).await.unwrap();
+    assert!(try_now(1, &set_attribute("a", "c")).is_none());
 }
 
 /// Returns an engine that has just restarted, with records 0 to 7 on disk and none in the cache.
-async fn with_eight_stored(node: &Node) -> Arc<Engine> {
+async fn open_with_eight_uncached_records(node: &TestNode) -> Arc<Engine> {
     let engine = node.open();
     for number in 0..8 {
-        run(&engine, number, create()).await.unwrap();
+        run_command(&engine, number, create_command()).await.unwrap();
     }
     engine.persist().await.unwrap();
-    node.crash(engine)
+    node.crash_and_reopen(engine)
 }
 
 #[tokio::test]
-async fn the_disk_is_asked_once_for_what_is_not_there() {
-    let node = Node::new(1);
+async fn missing_key_is_read_from_disk_only_once() {
+    let node = TestNode::new(1);
     // The records are not cached, so any key may exist on disk.
-    let engine = with_eight_stored(&node).await;
+    let engine = open_with_eight_uncached_records(&node).await;
     for _ in 0..3 {
         assert!(engine.read(key(100)).await.unwrap().is_none());
     }
     assert_eq!(engine.stats().disk_reads, 1);
     assert_eq!(engine.try_read(key(100)).map(|found| found.is_none()), Some(true));
-    run(&engine, 100, create()).await.unwrap();
-    run(&engine, 0, set("a", "b")).await.unwrap();
-    let engine = node.crash(engine);
-    assert_eq!(engine.digest(Partition(0)), recomputed(&engine, Partition(0)).await);
+    run_command(&engine, 100, create_command()).await.unwrap();
+    run_command(&engine, 0, set_attribute("a", "b")).await.unwrap();
+    let engine = node.crash_and_reopen(engine);
+    assert_eq!(engine.digest(Partition(0)), recompute_digest(&engine, Partition(0)).await);
 }
 
 #[tokio::test]
-async fn once_stored_records_are_counted_the_disk_is_asked_for_no_others() {
-    let node = Node::new(1);
-    let engine = with_eight_stored(&node).await;
-    agree(&engine);
+async fn missing_keys_need_no_disk_read_after_sweep() {
+    let node = TestNode::new(1);
+    let engine = open_with_eight_uncached_records(&node).await;
+    trust_clock(&engine);
     engine.shared.sweep(engine.partition(&key(0)), u64::MAX).await.unwrap();
     let others = (0..8).map(|number| Key([0, 0, 0, 0, 0, number, 0, 0, 255, number, 3, 5, 7, 11, 13, 17]));
     for other in others {
@@ -265,14 +297,14 @@ async fn once_stored_records_are_counted_the_disk_is_asked_for_no_others() {
 }
 
 #[tokio::test]
-async fn many_reads_of_the_disk_share_few_threads_and_all_are_answered() {
-    let node = Node::new(1);
+async fn all_concurrent_disk_reads_complete() {
+    let node = TestNode::new(1);
     let engine = node.open();
     for number in 0..200 {
-        run(&engine, number, create()).await.unwrap();
+        run_command(&engine, number, create_command()).await.unwrap();
     }
     engine.persist().await.unwrap();
-    let engine = node.crash(engine);
+    let engine = node.crash_and_reopen(engine);
     let reads = (0..200).map(|number| engine.read(key(number)));
     let found = futures::future::join_all(reads).await;
     assert!(found.into_iter().all(|found| found.unwrap().is_some()));
@@ -280,12 +312,12 @@ async fn many_reads_of_the_disk_share_few_threads_and_all_are_answered() {
 }
 
 #[tokio::test]
-async fn evictions_of_others_do_not_void_what_was_read() {
-    let mut node = Node::new(1);
+async fn evicting_other_records_does_not_invalidate_disk_read() {
+    let mut node = TestNode::new(1);
     node.config.cache_bytes_max = 4_096;
     let engine = node.open();
     for number in 0..200 {
-        run(&engine, number, create()).await.unwrap();
+        run_command(&engine, number, create_command()).await.unwrap();
     }
     engine.persist().await.unwrap();
     let before = engine.stats().disk_reads;

@@ -1,14 +1,14 @@
 //! Tests the whole engine on a simulated disk.
 
-mod ahead;
+mod ahead_of_log;
 mod catch_up;
 mod clock;
 mod convergence;
 mod deltas;
 mod disk;
-mod follow;
 mod idle;
 mod local;
+mod log_feed;
 mod release;
 mod remote;
 mod retire;
@@ -23,7 +23,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use sojourn_base::env::{Spawn, TokioSpawn};
 use sojourn_model::session::{
-    DecodeLimits, Dot, Origin, ReplicaId, Retired, Session, SessionView, VersionVector,
+    DecodeLimits, Dot, Origin, ReplicaId, RetiredOrigins, Session, SessionView, VersionVector,
 };
 
 use super::testing::*;

@@ -1,76 +1,81 @@
 //! Tests that causal tokens, receipts and feed cursors stay valid after their origins are retired.
 
-use sojourn_model::feed::Progress;
+use sojourn_model::feed::ReaderProgress;
 
 use super::*;
 
-const P: Partition = Partition(0);
+const PARTITION: Partition = Partition(0);
 
 /// Returns an engine in its third incarnation, after two writes in each of the first two. Also returns the
 /// version vector after each write.
-async fn restarted(node: &Node) -> (Arc<Engine>, Vec<VersionVector>) {
+async fn open_after_two_restarts(node: &TestNode) -> (Arc<Engine>, Vec<VersionVector>) {
     let mut engine = node.open();
     let mut vectors = Vec::new();
     for number in 1..=4 {
-        vectors.push(engine.execute(key(number), create(), &synced()).await.unwrap().vector);
+        vectors.push(engine.execute(key(number), create_command(), &synced_options()).await.unwrap().vector);
         if number % 2 == 0 {
-            engine = node.crash(engine);
+            engine = node.crash_and_reopen(engine);
         }
     }
     (engine, vectors)
 }
 
-fn retire_earlier_starts(engine: &Engine, partition: Partition) {
-    let floors =
-        engine.retired(partition).extended(&engine.vector(partition), |origin| origin != engine.origin());
-    engine.retire(partition, floors);
+fn retire_earlier_incarnations(engine: &Engine, partition: Partition) {
+    let floors = engine
+        .retired_origins(partition)
+        .with_retired(&engine.vector(partition), |origin| origin != engine.origin());
+    engine.retire_origins(partition, floors);
 }
 
 /// Reads the log as the change feed does. Returns the key numbers of the entries, and whether any entries
 /// were missed.
-async fn follow(engine: &Engine, progress: &mut Progress) -> (Vec<u8>, bool) {
+async fn read_like_change_feed(engine: &Engine, progress: &mut ReaderProgress) -> (Vec<u8>, bool) {
     let mut keys = Vec::new();
     let mut has_missed = false;
     loop {
-        let beyond = engine.entries_beyond(P, progress.vector(), progress.retired()).await;
+        let beyond = engine.entries_after_vector(PARTITION, progress.vector(), progress.retired()).await;
         if beyond.is_empty() {
             return (keys, has_missed);
         }
         has_missed |=
             !beyond.lost.is_empty() || beyond.retired.is_some_and(|floors| !progress.retire(&floors));
-        beyond.lost.into_iter().for_each(|(origin, last)| progress.lose(origin, last));
+        beyond.lost.into_iter().for_each(|(origin, last)| progress.skip_lost(origin, last));
         keys.extend(
-            beyond.entries.iter().filter(|entry| progress.reach(entry.dot())).map(|entry| entry.key.0[0]),
+            beyond
+                .entries
+                .iter()
+                .filter(|entry| progress.advance_to(entry.dot()))
+                .map(|entry| entry.key.0[0]),
         );
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn tokens_shrink_and_earlier_ones_stay_valid_across_a_restart() {
-    let node = Node::new(1);
-    let (engine, vectors) = restarted(&node).await;
-    retire_earlier_starts(&engine, P);
+async fn retirement_shrinks_tokens_and_keeps_old_tokens_valid() {
+    let node = TestNode::new(1);
+    let (engine, vectors) = open_after_two_restarts(&node).await;
+    retire_earlier_incarnations(&engine, PARTITION);
     engine.persist().await.unwrap();
-    let engine = node.crash(engine);
+    let engine = node.crash_and_reopen(engine);
 
     let token = engine.read(key(1)).await.unwrap().unwrap().vector;
     assert_eq!(token, VersionVector::from(Dot { origin: Origin::RETIRED, seq: 4 }));
     for earlier in &vectors {
-        assert_eq!(engine.wait_for(&key(1), earlier, Duration::ZERO).await, Ok(()));
+        assert_eq!(engine.wait_for_writes(&key(1), earlier, Duration::ZERO).await, Ok(()));
     }
-    let empty = Node::new(2).open();
-    assert_eq!(empty.wait_for(&key(1), &token, Duration::ZERO).await, Err(NotYet));
+    let empty = TestNode::new(2).open();
+    assert_eq!(empty.wait_for_writes(&key(1), &token, Duration::ZERO).await, Err(CausalTokenPending));
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_earlier_cursor_gets_exactly_the_entries_after_it() {
-    let node = Node::new(1);
-    let (engine, vectors) = restarted(&node).await;
-    retire_earlier_starts(&engine, P);
-    run(&engine, 5, create()).await.unwrap();
+async fn cursor_from_before_retirement_gets_exactly_the_later_entries() {
+    let node = TestNode::new(1);
+    let (engine, vectors) = open_after_two_restarts(&node).await;
+    retire_earlier_incarnations(&engine, PARTITION);
+    run_command(&engine, 5, create_command()).await.unwrap();
     for (seen, vector) in (1..).zip(vectors) {
-        let mut progress = Progress::after(vector, Retired::default());
-        let (mut keys, has_missed) = follow(&engine, &mut progress).await;
+        let mut progress = ReaderProgress::starting_after(vector, RetiredOrigins::default());
+        let (mut keys, has_missed) = read_like_change_feed(&engine, &mut progress).await;
         keys.sort_unstable();
         assert_eq!((keys, has_missed), ((seen + 1..=5).collect(), false));
         assert_eq!(progress.vector().dots.len(), 1, "the cursor has shrunk too");
@@ -78,37 +83,52 @@ async fn an_earlier_cursor_gets_exactly_the_entries_after_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_cursor_misses_retired_entries_only_if_it_had_not_seen_them_and_the_log_lacks_them() {
-    let (source, vectors) = restarted(&Node::new(1)).await;
-    retire_earlier_starts(&source, P);
-    let engine = Node::new(2).open();
-    engine.merge_states(P, source.scan(P, None, 9).await.unwrap(), all_of(source.vector(P))).await.unwrap();
-    engine.retire(P, source.retired(P));
-    assert_eq!(engine.vector(P), source.vector(P));
+async fn cursor_misses_retired_entries_only_if_unread_and_not_in_log() {
+    let (source, vectors) = open_after_two_restarts(&TestNode::new(1)).await;
+    retire_earlier_incarnations(&source, PARTITION);
+    let engine = TestNode::new(2).open();
+    engine
+        .merge_states(
+            PARTITION,
+            source.scan(PARTITION, None, 9).await.unwrap(),
+            partition_coverage(source.vector(PARTITION)),
+        )
+        .await
+        .unwrap();
+    engine.retire_origins(PARTITION, source.retired_origins(PARTITION));
+    assert_eq!(engine.vector(PARTITION), source.vector(PARTITION));
     for (seen, vector) in (1..).zip(vectors) {
-        let followed = follow(&engine, &mut Progress::after(vector, Retired::default())).await;
+        let followed = read_like_change_feed(
+            &engine,
+            &mut ReaderProgress::starting_after(vector, RetiredOrigins::default()),
+        )
+        .await;
         assert_eq!(followed, (Vec::new(), seen < 4));
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_lost_global_logout_is_never_reported_as_applied() {
-    let node = Node::new(1);
+    let node = TestNode::new(1);
     let engine = node.open();
     let key = Key::global(&[1; 32], "principal", &["ada"]);
     let global = engine.partition(&key);
-    let kept = engine.execute(key, create(), &synced()).await.unwrap().applied();
-    let lost = engine.execute(key, count(1), &ExecuteOptions::default()).await.unwrap().applied();
-    let engine = node.crash(engine);
-    retire_earlier_starts(&engine, global);
-    assert_eq!(engine.receipt_vector(global, kept), engine.vector(global));
+    let durable = engine.execute(key, create_command(), &synced_options()).await.unwrap().receipt_vector();
+    let lost =
+        engine.execute(key, add_to_counter(1), &ExecuteOptions::default()).await.unwrap().receipt_vector();
+    let engine = node.crash_and_reopen(engine);
+    retire_earlier_incarnations(&engine, global);
+    assert_eq!(engine.receipt_vector(global, durable), engine.vector(global));
     assert_eq!(engine.receipt_vector(global, lost.clone()), lost);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_never_retires_the_origin_that_it_writes_with() {
-    let engine = Node::new(1).open();
-    run(&engine, 1, create()).await.unwrap();
-    engine.retire(P, Retired::default().extended(&engine.vector(P), |_| true));
-    assert_eq!(run(&engine, 2, create()).await.unwrap().dot.map(|dot| dot.seq), Some(2));
+async fn never_retires_current_local_origin() {
+    let engine = TestNode::new(1).open();
+    run_command(&engine, 1, create_command()).await.unwrap();
+    engine.retire_origins(
+        PARTITION,
+        RetiredOrigins::default().with_retired(&engine.vector(PARTITION), |_| true),
+    );
+    assert_eq!(run_command(&engine, 2, create_command()).await.unwrap().dot.map(|dot| dot.seq), Some(2));
 }

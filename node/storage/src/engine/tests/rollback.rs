@@ -5,34 +5,38 @@ use crate::store::keys::{PartitionKey, StoreKey};
 use crate::store::{Batch, Tree};
 
 #[tokio::test(start_paused = true)]
-async fn a_crash_is_no_rollback_but_a_lost_block_or_start_is() {
-    let node = Node::new(1);
+async fn detects_rollback_for_lost_block_or_incarnation_but_not_for_crash() {
+    let node = TestNode::new(1);
     let engine = node.open();
-    engine.execute(key(1), create(), &synced()).await.unwrap();
-    run(&engine, 2, create()).await.unwrap();
-    let mark = engine.disk_mark();
-    let engine = node.crash(engine);
-    engine.compare_with_remembered(mark);
-    assert_eq!(*engine.rollbacks().borrow(), None);
+    engine.execute(key(1), create_command(), &synced_options()).await.unwrap();
+    run_command(&engine, 2, create_command()).await.unwrap();
+    let watermark = engine.disk_watermark();
+    let engine = node.crash_and_reopen(engine);
+    engine.check_for_rollback(watermark);
+    assert_eq!(*engine.subscribe_rollbacks().borrow(), None);
 
-    engine.compare_with_remembered(DiskMark { synced_block: mark.synced_block + 1, ..mark });
-    assert_eq!(*engine.rollbacks().borrow(), Some(Rollback::CatchUp));
+    engine.check_for_rollback(DiskWatermark { synced_block: watermark.synced_block + 1, ..watermark });
+    assert_eq!(*engine.subscribe_rollbacks().borrow(), Some(RollbackAction::CatchUp));
 
     let known_incarnation = engine.origin().incarnation + 100_000;
-    engine.compare_with_remembered(DiskMark { incarnation: known_incarnation, ..mark });
-    let rollback = engine.rollbacks().borrow().unwrap();
-    assert_eq!(rollback, Rollback::Restart { known_incarnation });
+    engine.check_for_rollback(DiskWatermark { incarnation: known_incarnation, ..watermark });
+    let rollback = engine.subscribe_rollbacks().borrow().unwrap();
+    assert_eq!(rollback, RollbackAction::Restart { known_incarnation });
     engine.store_rollback(rollback).await.unwrap();
-    let engine = node.crash(engine);
+    let engine = node.crash_and_reopen(engine);
     assert!(engine.origin().incarnation > known_incarnation);
-    assert_eq!(*engine.rollbacks().borrow(), Some(Rollback::CatchUp), "so that it still abstains");
-    assert_eq!(*node.crash(engine).rollbacks().borrow(), None);
+    assert_eq!(
+        *engine.subscribe_rollbacks().borrow(),
+        Some(RollbackAction::CatchUp),
+        "so that it still abstains"
+    );
+    assert_eq!(*node.crash_and_reopen(engine).subscribe_rollbacks().borrow(), None);
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_outdated_snapshot_is_rejected_at_every_start_with_the_remedy() {
-    let engine = Node::new(1).open();
-    let error = engine.store_rollback(Rollback::Outdated).await.unwrap_err();
+async fn outdated_snapshot_fails_every_startup_with_recovery_advice() {
+    let engine = TestNode::new(1).open();
+    let error = engine.store_rollback(RollbackAction::Outdated).await.unwrap_err();
     assert!(error.to_string().contains("sojourn node replace"), "{error}");
     let shared = &engine.shared;
     let again = Engine::open(shared.store.clone(), shared.config.clone(), shared.env.clone());
@@ -41,10 +45,11 @@ async fn an_outdated_snapshot_is_rejected_at_every_start_with_the_remedy() {
 
 #[tokio::test(start_paused = true)]
 async fn corrupt_partition_metadata_is_rebuilt_from_the_records() {
-    let (node, partition) = (Node::new(1), Partition(0));
+    let node = TestNode::new(1);
+    let partition = Partition(0);
     let engine = node.open();
     for number in 1..=3 {
-        run(&engine, number, create()).await.unwrap();
+        run_command(&engine, number, create_command()).await.unwrap();
     }
     let records = engine.scan(partition, None, 9).await.unwrap();
     let digest = engine.digest(partition);
@@ -54,8 +59,8 @@ async fn corrupt_partition_metadata_is_rebuilt_from_the_records() {
     engine.shared.store.apply(batch).unwrap();
     engine.shared.store.sync().unwrap();
 
-    let engine = node.crash(engine);
-    engine.shared.recount_digests().await;
+    let engine = node.crash_and_reopen(engine);
+    engine.shared.rebuild_digests().await;
     assert_eq!(engine.scan(partition, None, 9).await.unwrap(), records);
     assert_eq!(engine.digest(partition), digest);
 }

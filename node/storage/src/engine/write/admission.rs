@@ -14,65 +14,84 @@ impl Engine {
     /// Returns [`EngineError::NotReady`] with the reason if it does not. After a failed disk write or sync,
     /// the error is permanent.
     pub fn health(&self) -> Result<(), EngineError> {
-        self.shared.writable()
+        self.shared.check_writable()
     }
 
     /// Permanently stops accepting writes, because another part of the node has detected a disk failure.
     /// Otherwise, buffered writes would be acknowledged and then lost.
-    pub fn fail(&self, failure: &StoreError) {
-        self.shared.log.fail(&failure.to_string());
+    pub fn mark_failed(&self, failure: &StoreError) {
+        self.shared.log.mark_failed(&failure.to_string());
     }
 
     /// Waits until the engine stops accepting writes, because of a disk failure or a shutdown.
-    pub async fn failed(&self) {
-        self.shared.log.failed().await;
+    pub async fn wait_for_failure(&self) {
+        self.shared.log.wait_for_failure().await;
     }
 }
 
 impl Shared {
-    fn writable(&self) -> Result<(), EngineError> {
-        self.log.health()?;
-        if self.replica.load(Ordering::Acquire) == 0 {
+    fn check_writable(&self) -> Result<(), EngineError> {
+        self.log.check_health()?;
+        if self.replica_id.load(Ordering::Acquire) == 0 {
             return Err(EngineError::not_ready("the node has no replica ID yet"));
         }
         Ok(())
     }
 
     /// Returns whether a write can be admitted without waiting.
-    pub(super) fn has_room(&self) -> bool {
-        self.replica.load(Ordering::Acquire) != 0 && self.log.has_room() && self.has_room_for_records()
+    pub(super) fn has_write_capacity(&self) -> bool {
+        self.replica_id.load(Ordering::Acquire) != 0
+            && self.log.has_capacity()
+            && self.is_within_dirty_limit()
     }
 
-    fn has_room_for_records(&self) -> bool {
+    fn is_within_dirty_limit(&self) -> bool {
         self.dirty_bytes.load(Ordering::Relaxed) <= self.config.dirty_bytes_max()
     }
 
     /// Waits until unwritten log entries and dirty records are within their memory limits. Fails if the
     /// engine does not accept writes.
-    pub(in crate::engine) async fn wait_for_room(&self) -> Result<(), EngineError> {
-        if self.has_room() {
+    pub(in crate::engine) async fn wait_for_write_capacity(&self) -> Result<(), EngineError> {
+        if self.has_write_capacity() {
             return Ok(());
         }
-        self.writable()?;
-        self.log.wait_for_room().await?;
-        self.checkpointed_until(|| self.has_room_for_records()).await
+        self.check_writable()?;
+        self.log.wait_for_capacity().await?;
+        self.request_checkpoints_until(|| self.is_within_dirty_limit()).await
     }
 
     /// Requests checkpoints from the checkpoint worker until `is_done` returns `true`. A request must not
     /// write a checkpoint itself, because its future may be dropped partway through.
-    pub(super) async fn checkpointed_until(&self, is_done: impl Fn() -> bool) -> Result<(), EngineError> {
+    pub(super) async fn request_checkpoints_until(
+        &self,
+        is_done: impl Fn() -> bool,
+    ) -> Result<(), EngineError> {
         while !is_done() {
-            let checkpointed = self.checkpointed.notified();
+            let checkpointed = self.checkpoint_progress.notified();
             tokio::pin!(checkpointed);
             // Register before checking again, so that a checkpoint in between is not missed.
             checkpointed.as_mut().enable();
             if is_done() {
                 break;
             }
-            self.writable()?;
-            self.checkpoint_wanted.notify_one();
+            self.check_writable()?;
+            self.checkpoint_requested.notify_one();
             checkpointed.await;
         }
         Ok(())
+    }
+}
+
+impl Engine {
+    #[deprecated(note = "renamed to `mark_failed`")]
+    #[doc(hidden)]
+    pub fn fail(&self, failure: &StoreError) {
+        self.mark_failed(failure)
+    }
+
+    #[deprecated(note = "renamed to `wait_for_failure`")]
+    #[doc(hidden)]
+    pub async fn failed(&self) {
+        self.wait_for_failure().await
     }
 }

@@ -7,16 +7,16 @@ use sojourn_model::step::StepError;
 
 use super::{Committed, ExecuteOptions};
 use crate::engine::error::EngineError;
-use crate::engine::partition::idempotency::{Outcome, Window};
-use crate::engine::partition::{Loaded, Lookup, PartitionState};
+use crate::engine::partition::idempotency::{IdempotencyWindow, WriteOutcome};
+use crate::engine::partition::{LoadedRecord, Lookup, PartitionState};
 use crate::engine::shared::Shared;
 
-pub(super) enum Attempt {
+pub(super) enum CommitAttempt {
     /// The command was executed. The second field is the log block of its write, or `None` if nothing was
     /// logged.
     Done(Committed, Option<u64>),
     /// The record must be read from the store first.
-    Cold { evictions: u64 },
+    CacheMiss { evictions: u64 },
 }
 
 impl Shared {
@@ -26,35 +26,43 @@ impl Shared {
         key: Key,
         command: &Command,
         options: &ExecuteOptions,
-        loaded: Option<&Loaded>,
-    ) -> Result<Attempt, EngineError> {
-        if partition.leftovers().is_some() {
+        loaded: Option<&LoadedRecord>,
+    ) -> Result<CommitAttempt, EngineError> {
+        if partition.pending_cleanup().is_some() {
             return Err(EngineError::not_ready("the session's partition has moved to other nodes"));
         }
         match partition.look_up(&key, loaded) {
-            Lookup::Held(_) | Lookup::Absent => {}
+            Lookup::Found(_) | Lookup::Absent => {}
             // The lost record may have been a revoked session, whose ID must not be created again.
             Lookup::Quarantined => return Err(EngineError::Refused(StepError::Partial)),
             // A newly generated ID cannot have a record on disk, so skip the read.
-            Lookup::Cold { .. } if options.is_new_key && matches!(command, Command::Create(_)) => {}
-            Lookup::Cold { evictions } => return Ok(Attempt::Cold { evictions }),
+            Lookup::CacheMiss { .. } if options.is_new_key && matches!(command, Command::Create(_)) => {}
+            Lookup::CacheMiss { evictions } => return Ok(CommitAttempt::CacheMiss { evictions }),
         }
         let now_ms = self.trusted_wall_ms()?;
-        let call = options.idempotency_key.as_ref().map(|retry| Window::call(&key, retry));
+        let call = options
+            .idempotency_key
+            .as_ref()
+            .map(|retry_key| IdempotencyWindow::hash_request(&key, retry_key));
         // A retry returns the outcome of the first attempt, without applying the command again.
-        if let Some(done) = call.and_then(|call| partition.window.find(call, now_ms)) {
-            return Ok(self.done(partition, &key, done));
+        if let Some(done) = call.and_then(|call| partition.idempotency_window.find(call, now_ms)) {
+            return Ok(self.build_commit_result(partition, &key, done));
         }
         let outcome = self.apply_command(partition, key, command, options, now_ms)?;
         if let Some(call) = call {
-            partition.window.remember(call, outcome.clone(), now_ms);
+            partition.idempotency_window.remember(call, outcome.clone(), now_ms);
         }
-        Ok(self.done(partition, &key, outcome))
+        Ok(self.build_commit_result(partition, &key, outcome))
     }
 
-    fn done(&self, partition: &mut PartitionState, key: &Key, outcome: Outcome) -> Attempt {
-        let state = partition.cached(key).cloned().unwrap_or_default();
-        let mut vector = self.seen_by_reader(partition, key);
+    fn build_commit_result(
+        &self,
+        partition: &mut PartitionState,
+        key: &Key,
+        outcome: WriteOutcome,
+    ) -> CommitAttempt {
+        let state = partition.cached_state(key).cloned().unwrap_or_default();
+        let mut vector = self.writes_visible_in_record(partition, key);
         if let Reply::Revoked { dot, .. } = &outcome.reply {
             // The revocation may have arrived in a peer's state before its log entry, so add its dot to the
             // causal token explicitly.
@@ -62,13 +70,16 @@ impl Shared {
             partition.vectors.normalize(&mut vector, false);
         }
         if sojourn_model::injected_bug!(ReceiptOfOwnVector) {
-            vector = partition.vectors.seen();
+            vector = partition.vectors.highest_received();
         }
         if sojourn_model::injected_bug!(TokenLeavesOutOwnWrite)
             && let Some(dot) = outcome.dot
         {
             vector.dots.remove(&dot.origin);
         }
-        Attempt::Done(Committed { reply: outcome.reply, dot: outcome.dot, state, vector }, outcome.block)
+        CommitAttempt::Done(
+            Committed { reply: outcome.reply, dot: outcome.dot, state, vector },
+            outcome.block,
+        )
     }
 }

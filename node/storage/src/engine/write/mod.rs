@@ -3,10 +3,10 @@
 
 mod admission;
 mod apply;
-mod change;
-mod check;
 mod commit;
-mod key;
+mod dry_run;
+mod redis_key;
+mod run_step;
 mod stamp;
 pub(super) mod throttle;
 
@@ -20,10 +20,10 @@ use sojourn_model::session::{Dot, Key, Partition, SecretHash, SessionLimits, Ses
 use crate::engine::Engine;
 use crate::engine::error::EngineError;
 use crate::engine::partition::PartitionState;
-use crate::engine::partition::idempotency::Window;
-use crate::engine::shared::{Cell, Shared};
-use commit::Attempt;
-pub use key::Logged;
+use crate::engine::partition::idempotency::IdempotencyWindow;
+use crate::engine::shared::{PartitionCell, Shared};
+use commit::CommitAttempt;
+pub use redis_key::LoggedWrite;
 
 /// Whether a write is synced to the local disk before or after the response.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -74,12 +74,12 @@ impl Committed {
     /// Returns the version vector that a replica must reach to have applied this command, for use in a
     /// receipt. If the command changed nothing, the vector covers the earlier write that had the same effect.
     #[must_use]
-    pub fn applied(&self) -> VersionVector {
-        let found = match &self.reply {
+    pub fn receipt_vector(&self) -> VersionVector {
+        let revocation_dot = match &self.reply {
             Reply::Revoked { dot, .. } if !sojourn_model::injected_bug!(ReceiptOfOwnVector) => Some(*dot),
             _ => None,
         };
-        self.dot.or(found).map_or_else(|| self.vector.clone(), VersionVector::from)
+        self.dot.or(revocation_dot).map_or_else(|| self.vector.clone(), VersionVector::from)
     }
 }
 
@@ -97,23 +97,31 @@ impl Engine {
         options: &ExecuteOptions,
     ) -> Result<Committed, EngineError> {
         let shared = &self.shared;
-        let (partition, cell) = shared.cell_of(&key)?;
-        shared.wait_for_replicas(partition, &command).await;
-        shared.wait_for_room().await?;
+        let (partition, cell) = shared.cell_for_key(&key)?;
+        shared.wait_while_throttled(partition, &command).await;
+        shared.wait_for_write_capacity().await?;
         let mut loaded = None;
         let (committed, block) = loop {
-            match shared.with(cell, |state| shared.commit(state, key, &command, options, loaded.as_ref()))? {
-                Attempt::Done(committed, block) => break (committed, block),
-                Attempt::Cold { evictions } => loaded = Some(shared.load(key, evictions).await?),
+            match shared
+                .with_partition(cell, |state| shared.commit(state, key, &command, options, loaded.as_ref()))?
+            {
+                CommitAttempt::Done(committed, block) => break (committed, block),
+                CommitAttempt::CacheMiss { evictions } => {
+                    loaded = Some(shared.load_record(key, evictions).await?)
+                }
             }
         };
-        shared.committed(partition, cell, &command, &committed);
+        shared.after_commit(partition, cell, &command, &committed);
         // A command that changed nothing may rely on an earlier write that is not durable yet, so it waits
         // for that write. Touches, replay marks and lapses skip this wait.
         match (block, &command) {
-            (Some(block), _) if options.durability == Durability::Synced => self.synced_block(block).await?,
+            (Some(block), _) if options.durability == Durability::Synced => {
+                self.wait_for_block_sync(block).await?
+            }
             (Some(_), _) | (None, Command::Touch | Command::MarkReplay | Command::Lapse { .. }) => {}
-            (None, _) => self.ensure_durable(cell, &key, options.durability).await.map_err(unsynced)?,
+            (None, _) => {
+                self.ensure_durable(cell, &key, options.durability).await.map_err(into_unsynced_error)?
+            }
         }
         Ok(committed)
     }
@@ -130,25 +138,25 @@ impl Engine {
         options: &ExecuteOptions,
     ) -> Option<(Committed, Option<u64>)> {
         let shared = &self.shared;
-        let (partition, cell) = shared.cell_of(&key).ok()?;
-        if !shared.has_room() || shared.throttled_for(partition, command).is_some() {
+        let (partition, cell) = shared.cell_for_key(&key).ok()?;
+        if !shared.has_write_capacity() || shared.remaining_throttle(partition, command).is_some() {
             return None;
         }
-        let attempt = shared.with(cell, |state| shared.commit(state, key, command, options, None));
-        let Ok(Attempt::Done(committed, block)) = attempt else { return None };
+        let attempt = shared.with_partition(cell, |state| shared.commit(state, key, command, options, None));
+        let Ok(CommitAttempt::Done(committed, block)) = attempt else { return None };
         // A command that changed nothing may rely on an earlier write that is not durable yet. A plain touch
         // never does.
-        let may_answer = || match command {
+        let can_acknowledge = || match command {
             Command::Touch => true,
             Command::Update(update) if update.touch => {
                 is_durable(&cell.state.lock(), &key, options.durability)
             }
             _ => false,
         };
-        if block.is_none() && !may_answer() {
+        if block.is_none() && !can_acknowledge() {
             return None;
         }
-        shared.committed(partition, cell, command, &committed);
+        shared.after_commit(partition, cell, command, &committed);
         Some((committed, block))
     }
 
@@ -156,35 +164,41 @@ impl Engine {
     ///
     /// # Errors
     /// Returns [`EngineError::Unsynced`] if the disk has failed.
-    pub async fn synced_block(&self, block: u64) -> Result<(), EngineError> {
+    pub async fn wait_for_block_sync(&self, block: u64) -> Result<(), EngineError> {
         if sojourn_model::injected_bug!(AcknowledgeBeforeSync) {
             return Ok(());
         }
-        self.shared.log.synced(block).await.map_err(unsynced)
+        self.shared.log.wait_until_synced(block).await.map_err(into_unsynced_error)
     }
 
     /// Returns whether this node has already executed a request with this idempotency key. Only requests
     /// since startup and within the idempotency window count.
     #[must_use]
-    pub fn has_done(&self, key: &Key, idempotency_key: &[u8]) -> bool {
-        let Ok((_, cell)) = self.shared.cell_of(key) else { return false };
+    pub fn is_duplicate_request(&self, key: &Key, idempotency_key: &[u8]) -> bool {
+        let Ok((_, cell)) = self.shared.cell_for_key(key) else { return false };
         let now_ms = self.shared.env.clock.wall_ms();
-        cell.state.lock().window.find(Window::call(key, idempotency_key), now_ms).is_some()
+        cell.state
+            .lock()
+            .idempotency_window
+            .find(IdempotencyWindow::hash_request(key, idempotency_key), now_ms)
+            .is_some()
     }
 
     /// Waits until a record's current state has the requested durability. A command that changed nothing,
     /// because some node already made the same change, is acknowledged only after this.
     async fn ensure_durable(
         &self,
-        cell: &Cell,
+        cell: &PartitionCell,
         key: &Key,
         durability: Durability,
     ) -> Result<(), EngineError> {
         let is_unlogged = cell.state.lock().is_unlogged(key);
         // A state that was merged from a peer is not in the log, so only a checkpoint makes it durable.
-        match (is_unlogged, self.shared.log.newest()) {
-            (true, _) => self.shared.checkpointed_until(|| !cell.state.lock().is_unlogged(key)).await,
-            (false, Some(block)) if durability == Durability::Synced => self.shared.log.synced(block).await,
+        match (is_unlogged, self.shared.log.newest_block()) {
+            (true, _) => self.shared.request_checkpoints_until(|| !cell.state.lock().is_unlogged(key)).await,
+            (false, Some(block)) if durability == Durability::Synced => {
+                self.shared.log.wait_until_synced(block).await
+            }
             (false, _) => Ok(()),
         }
     }
@@ -193,18 +207,24 @@ impl Engine {
 impl Shared {
     /// Updates the namespace usage if the command created or revoked a session, and then calls
     /// `after_command`.
-    fn committed(&self, partition: Partition, cell: &Cell, command: &Command, committed: &Committed) {
+    fn after_commit(
+        &self,
+        partition: Partition,
+        cell: &PartitionCell,
+        command: &Command,
+        committed: &Committed,
+    ) {
         if committed.dot.is_some() {
             match command {
                 // The global partition stores principals and policies, which do not count as sessions.
                 _ if partition == Partition::global(self.config.partition_count) => {}
                 Command::Create(create) => {
                     let bytes = committed.state.len() as u64;
-                    self.population.lock().begun(partition, &create.namespace, bytes);
+                    self.usage_tracker.lock().record_created(partition, &create.namespace, bytes);
                 }
                 Command::Revoke { .. } => {
-                    if let Ok(view) = SessionView::open(&committed.state, &self.decode) {
-                        self.population.lock().ended(partition, view.namespace());
+                    if let Ok(view) = SessionView::open(&committed.state, &self.decode_limits) {
+                        self.usage_tracker.lock().record_ended(partition, view.namespace());
                     }
                 }
                 _ => {}
@@ -215,11 +235,11 @@ impl Shared {
 
     /// Wakes the partition's waiters if the command wrote anything, and evicts records if the cache is over
     /// its limit.
-    fn after_command(&self, cell: &Cell, written: Option<Dot>) {
+    fn after_command(&self, cell: &PartitionCell, written: Option<Dot>) {
         if written.is_some() {
-            cell.advanced.notify_waiters();
+            cell.vector_advanced.notify_waiters();
         }
-        self.evict_from(cell);
+        self.evict_a_few_records(cell);
     }
 }
 
@@ -231,6 +251,28 @@ fn is_durable(partition: &PartitionState, key: &Key, durability: Durability) -> 
 
 /// Converts a sync failure into `EngineError::Unsynced`. A "not ready" error would make the client retry on
 /// another node, although the write may have taken effect here.
-fn unsynced(error: EngineError) -> EngineError {
+fn into_unsynced_error(error: EngineError) -> EngineError {
     EngineError::Unsynced { detail: error.to_string() }
+}
+
+impl Committed {
+    #[deprecated(note = "renamed to `receipt_vector`")]
+    #[doc(hidden)]
+    pub fn applied(&self) -> VersionVector {
+        self.receipt_vector()
+    }
+}
+
+impl Engine {
+    #[deprecated(note = "renamed to `wait_for_block_sync`")]
+    #[doc(hidden)]
+    pub async fn synced_block(&self, block: u64) -> Result<(), EngineError> {
+        self.wait_for_block_sync(block).await
+    }
+
+    #[deprecated(note = "renamed to `is_duplicate_request`")]
+    #[doc(hidden)]
+    pub fn has_done(&self, key: &Key, idempotency_key: &[u8]) -> bool {
+        self.is_duplicate_request(key, idempotency_key)
+    }
 }

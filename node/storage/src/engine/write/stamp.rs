@@ -10,7 +10,7 @@ use crate::engine::shared::Shared;
 impl Engine {
     /// Sets this node's replica ID. The engine rejects writes until it is set.
     pub fn set_replica(&self, replica: ReplicaId) {
-        self.shared.replica.store(replica.0, Ordering::Release);
+        self.shared.replica_id.store(replica.0, Ordering::Release);
     }
 
     /// Returns the origin of local writes, which is this node's replica ID and incarnation. The replica ID is
@@ -23,28 +23,28 @@ impl Engine {
     /// Returns the highest timestamp that this node has assigned to a write or received from a peer.
     #[must_use]
     pub fn last_stamp(&self) -> u64 {
-        self.shared.clock.lock().last()
+        self.shared.hlc.lock().last()
     }
 }
 
 impl Shared {
     pub(in crate::engine) fn origin(&self) -> Origin {
-        Origin { replica: ReplicaId(self.replica.load(Ordering::Acquire)), incarnation: self.incarnation }
+        Origin { replica: ReplicaId(self.replica_id.load(Ordering::Acquire)), incarnation: self.incarnation }
     }
 
     /// Returns a new timestamp for a local write at `now_ms`.
-    pub(super) fn stamp(&self, now_ms: u64) -> u64 {
-        let mut clock = self.clock.lock();
+    pub(super) fn next_timestamp(&self, now_ms: u64) -> u64 {
+        let mut clock = self.hlc.lock();
         // Discard any lead that came from a wrong clock. Otherwise, peers would defer all later writes too.
-        if let Some(ahead_max_ms) = self.ahead_max_ms() {
-            clock.leave_future(now_ms, ahead_max_ms);
+        if let Some(ahead_max_ms) = self.timestamp_lead_max_ms() {
+            clock.rewind_if_ahead(now_ms, ahead_max_ms);
         }
         clock.tick(now_ms)
     }
 
     /// Returns how far timestamps may be ahead of the wall clock, in milliseconds. A timestamp further ahead
     /// came from a wrong clock. Returns `None` unless a majority of clocks agrees with this node's clock.
-    pub(super) fn ahead_max_ms(&self) -> Option<u64> {
+    pub(super) fn timestamp_lead_max_ms(&self) -> Option<u64> {
         // Allow twice the maximum offset: a peer's clock may be ahead by that offset, and the local clock may
         // be set back by as much.
         let ahead_max_ms = 2 * self.config.clock_offset_max_ms;

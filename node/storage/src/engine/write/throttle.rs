@@ -16,7 +16,7 @@ use crate::engine::shared::Shared;
 pub(in crate::engine) struct Throttle {
     /// The end of the throttle on the monotonic clock, in microseconds, or 0 if writes are not throttled.
     until_us: AtomicU64,
-    changed: Notify,
+    released: Notify,
 }
 
 impl Engine {
@@ -26,14 +26,14 @@ impl Engine {
         let throttle = &self.shared.throttle;
         throttle.until_us.store(u64::try_from(until.as_micros()).unwrap_or(u64::MAX), Ordering::Relaxed);
         if until.is_zero() {
-            throttle.changed.notify_waiters();
+            throttle.released.notify_waiters();
         }
     }
 }
 
 impl Shared {
     /// Returns how much longer `command` must wait, or `None` if it is not throttled.
-    pub(super) fn throttled_for(&self, partition: Partition, command: &Command) -> Option<Duration> {
+    pub(super) fn remaining_throttle(&self, partition: Partition, command: &Command) -> Option<Duration> {
         let until_us = self.throttle.until_us.load(Ordering::Relaxed);
         if until_us == 0
             || ends_session(command)
@@ -41,21 +41,23 @@ impl Shared {
         {
             return None;
         }
-        Duration::from_micros(until_us).checked_sub(self.env.clock.monotonic()).filter(|left| !left.is_zero())
+        Duration::from_micros(until_us)
+            .checked_sub(self.env.clock.monotonic())
+            .filter(|remaining| !remaining.is_zero())
     }
 
-    pub(super) async fn wait_for_replicas(&self, partition: Partition, command: &Command) {
-        if self.throttled_for(partition, command).is_none() {
+    pub(super) async fn wait_while_throttled(&self, partition: Partition, command: &Command) {
+        if self.remaining_throttle(partition, command).is_none() {
             return;
         }
         self.counters.throttled_writes.fetch_add(1, Ordering::Relaxed);
         loop {
             // Create the future before checking, so that a release in between is not missed.
-            let released = self.throttle.changed.notified();
-            let Some(left) = self.throttled_for(partition, command) else { return };
+            let released = self.throttle.released.notified();
+            let Some(remaining) = self.remaining_throttle(partition, command) else { return };
             // A released writer proceeds even if the throttle is set again. Otherwise, newer writers could
             // starve it.
-            if tokio::time::timeout(left, released).await.is_ok() {
+            if tokio::time::timeout(remaining, released).await.is_ok() {
                 return;
             }
         }

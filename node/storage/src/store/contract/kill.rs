@@ -5,14 +5,14 @@ use std::process::{Command, Stdio};
 
 use crate::store::{Batch, SledStore, Store, StoreConfig, Tree};
 
-const DIRECTORY: &str = "SOJOURN_TEST_STORE_DIRECTORY";
+const DIRECTORY_ENV_VAR: &str = "SOJOURN_TEST_STORE_DIRECTORY";
 
 /// The entry point of the child process. It is not a real test, but `run_and_kill` starts it through the test
 /// harness.
 #[test]
 #[ignore = "the killed child of the test below"]
 fn child_that_writes_until_it_is_killed() {
-    let Some(directory) = std::env::var_os(DIRECTORY) else { return };
+    let Some(directory) = std::env::var_os(DIRECTORY_ENV_VAR) else { return };
     let store = SledStore::open(directory, StoreConfig::default()).unwrap();
     for number in 0_u64.. {
         let mut batch = Batch::default();
@@ -25,7 +25,7 @@ fn child_that_writes_until_it_is_killed() {
 }
 
 #[test]
-fn a_killed_process_loses_nothing_synced_and_no_part_of_a_batch() {
+fn kill_preserves_synced_data_and_batch_atomicity() {
     let directory = tempfile::tempdir().unwrap();
     for round in 1..=3 {
         let synced = run_and_kill(directory.path(), round * 20);
@@ -48,7 +48,7 @@ fn a_killed_process_loses_nothing_synced_and_no_part_of_a_batch() {
 fn run_and_kill(directory: &std::path::Path, lines: usize) -> u64 {
     let mut child = Command::new(std::env::current_exe().unwrap())
         .args(["--ignored", "--nocapture", "--test-threads=1", "child_that_writes_until_it_is_killed"])
-        .env(DIRECTORY, directory)
+        .env(DIRECTORY_ENV_VAR, directory)
         .stdout(Stdio::piped())
         .spawn()
         .unwrap();

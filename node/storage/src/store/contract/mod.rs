@@ -8,10 +8,10 @@ use std::sync::Arc;
 use sojourn_base::env::SharedRng;
 
 use super::keys::{BlockKey, KeyRange, StoreKey};
-use super::{Batch, Crash, SealedStore, SimDisk, SledStore, Store, StoreConfig, Tree};
+use super::{Batch, Crash, EncryptedStore, SimDisk, SledStore, Store, StoreConfig, Tree};
 
 /// A test disk that can be opened repeatedly. Drop the previous store before opening the disk again.
-trait Disk {
+trait TestDisk {
     fn open(&self) -> Arc<dyn Store>;
 }
 
@@ -23,29 +23,29 @@ impl SledDisk {
     }
 }
 
-impl Disk for SledDisk {
+impl TestDisk for SledDisk {
     fn open(&self) -> Arc<dyn Store> {
         SledStore::open(self.0.path(), StoreConfig::default()).unwrap()
     }
 }
 
-impl Disk for SimDisk {
+impl TestDisk for SimDisk {
     fn open(&self) -> Arc<dyn Store> {
         Arc::new(SimDisk::open(self))
     }
 }
 
-struct Sealed<D>(D, SharedRng);
+struct EncryptedDisk<D>(D, SharedRng);
 
-impl<D: Disk> Sealed<D> {
+impl<D: TestDisk> EncryptedDisk<D> {
     fn new(disk: D) -> Self {
         Self(disk, SharedRng::from_seed(1))
     }
 }
 
-impl<D: Disk> Disk for Sealed<D> {
+impl<D: TestDisk> TestDisk for EncryptedDisk<D> {
     fn open(&self) -> Arc<dyn Store> {
-        Arc::new(SealedStore::open(self.0.open(), &[7; 32], &self.1).unwrap())
+        Arc::new(EncryptedStore::open(self.0.open(), &[7; 32], &self.1).unwrap())
     }
 }
 
@@ -56,25 +56,27 @@ fn put(store: &dyn Store, tree: Tree, key: &[u8], value: &[u8]) {
 }
 
 /// Returns a value that is large enough for a store to split it into pieces.
-fn large(byte: u8) -> Vec<u8> {
+fn large_value(byte: u8) -> Vec<u8> {
     (0..100_000_u32).map(|i| byte ^ (i % 251) as u8).collect()
 }
 
-fn what_was_put_is_read(disk: &dyn Disk) {
+fn get_returns_written_values(disk: &dyn TestDisk) {
     let store = disk.open();
     assert_eq!(store.get(Tree::Records, b"a").unwrap(), None);
     put(&*store, Tree::Records, b"a", b"1");
     put(&*store, Tree::Partitions, b"a", b"");
-    put(&*store, Tree::Records, b"", &large(1));
+    put(&*store, Tree::Records, b"", &large_value(1));
     assert_eq!(store.get(Tree::Records, b"a").unwrap().unwrap(), b"1");
     assert_eq!(store.get(Tree::Partitions, b"a").unwrap().unwrap(), b"");
-    assert_eq!(store.get(Tree::Records, b"").unwrap().unwrap(), large(1));
+    assert_eq!(store.get(Tree::Records, b"").unwrap().unwrap(), large_value(1));
     assert_eq!(store.get(Tree::Raft, b"a").unwrap(), None);
 }
 
-fn overwriting_and_removing(disk: &dyn Disk) {
+fn overwrites_and_removes_values(disk: &dyn TestDisk) {
     let store = disk.open();
-    for value in [b"1".to_vec(), large(2), large(3)[..40_000].to_vec(), b"4".to_vec(), large(5)] {
+    for value in
+        [b"1".to_vec(), large_value(2), large_value(3)[..40_000].to_vec(), b"4".to_vec(), large_value(5)]
+    {
         put(&*store, Tree::Records, b"k", &value);
         assert_eq!(store.get(Tree::Records, b"k").unwrap().unwrap(), value);
     }
@@ -86,10 +88,10 @@ fn overwriting_and_removing(disk: &dyn Disk) {
     assert_eq!(store.scan(Tree::Records, b"", b"\xff", 9).unwrap(), vec![]);
 }
 
-fn the_last_change_of_a_batch_wins(disk: &dyn Disk) {
+fn the_last_change_of_a_batch_wins(disk: &dyn TestDisk) {
     let store = disk.open();
     let mut batch = Batch::default();
-    batch.put(Tree::Partitions, b"a", large(1));
+    batch.put(Tree::Partitions, b"a", large_value(1));
     batch.put(Tree::Partitions, b"a", b"2".as_slice());
     batch.put(Tree::Partitions, b"b", b"1".as_slice());
     batch.remove(Tree::Partitions, b"b");
@@ -100,7 +102,7 @@ fn the_last_change_of_a_batch_wins(disk: &dyn Disk) {
     assert_eq!(store.scan(Tree::Partitions, b"", b"z", 9).unwrap(), expected);
 }
 
-fn scans_keep_order_and_bounds(disk: &dyn Disk) {
+fn scans_keep_order_and_bounds(disk: &dyn TestDisk) {
     let store = disk.open();
     for number in [300_u16, 1, 255, 256, 2] {
         put(&*store, Tree::Partitions, &number.to_be_bytes(), &number.to_be_bytes());
@@ -119,40 +121,40 @@ fn scans_keep_order_and_bounds(disk: &dyn Disk) {
     assert!(scan(2, 2, 9).is_empty());
 }
 
-fn last_before_stays_in_its_tree(disk: &dyn Disk) {
+fn last_before_stays_in_its_tree(disk: &dyn TestDisk) {
     let store = disk.open();
     put(&*store, Tree::Meta, b"m", b"");
-    put(&*store, Tree::Records, b"b", &large(2));
+    put(&*store, Tree::Records, b"b", &large_value(2));
     put(&*store, Tree::Records, b"d", b"4");
     let last = |to: &[u8]| store.last_before(Tree::Records, to).unwrap();
     assert_eq!(last(b"z"), Some((b"d".to_vec(), b"4".to_vec())));
-    assert_eq!(last(b"d"), Some((b"b".to_vec(), large(2))));
+    assert_eq!(last(b"d"), Some((b"b".to_vec(), large_value(2))));
     assert_eq!(last(b"b"), None);
     assert_eq!(last(b""), None);
     assert_eq!(store.last_before(Tree::Raft, b"z").unwrap(), None);
 }
 
-fn what_was_synced_is_there_after_reopening(disk: &dyn Disk) {
+fn synced_data_survives_reopening(disk: &dyn TestDisk) {
     let store = disk.open();
     put(&*store, Tree::Records, b"a", b"1");
-    put(&*store, Tree::Raft, b"b", &large(2));
+    put(&*store, Tree::Raft, b"b", &large_value(2));
     put(&*store, Tree::Meta, b"c", b"3");
     store.sync().unwrap();
     drop(store);
     let store = disk.open();
     assert_eq!(store.get(Tree::Records, b"a").unwrap().unwrap(), b"1");
-    assert_eq!(store.get(Tree::Raft, b"b").unwrap().unwrap(), large(2));
+    assert_eq!(store.get(Tree::Raft, b"b").unwrap().unwrap(), large_value(2));
     assert_eq!(store.get(Tree::Meta, b"c").unwrap().unwrap(), b"3");
     assert!(store.disk_bytes().unwrap() > 100_000);
 }
 
 /// Checks that the log is keyed by block number, and that a batch cannot mix the log with other trees.
-fn blocks_are_kept_by_number(disk: &dyn Disk) {
+fn stores_log_blocks_by_number(disk: &dyn TestDisk) {
     let store = disk.open();
     let key = |number: u64| BlockKey(number).encode();
     let mut batch = Batch::default();
     for number in [1, 2, 255, 256, 300] {
-        batch.put(Tree::Log, key(number), large(number as u8));
+        batch.put(Tree::Log, key(number), large_value(number as u8));
     }
     batch.put(Tree::Log, key(2), b"again".as_slice());
     store.apply(batch.clone()).unwrap();
@@ -178,23 +180,23 @@ fn blocks_are_kept_by_number(disk: &dyn Disk) {
         store.last_before(Tree::Log, to).unwrap().map(|(key, _)| BlockKey::decode(&key).unwrap().0)
     };
     assert_eq!((last(&BlockKey::end()), last(&key(256)), last(&key(2))), (Some(256), Some(255), None));
-    assert_eq!(store.get(Tree::Log, &key(255)).unwrap().unwrap(), large(255));
+    assert_eq!(store.get(Tree::Log, &key(255)).unwrap().unwrap(), large_value(255));
 }
 
 /// Checks that a concurrent reader sees one complete version of a large value, and never a mix of two.
-fn readers_see_whole_values(disk: &dyn Disk) {
+fn reads_of_large_values_are_atomic(disk: &dyn TestDisk) {
     let store = disk.open();
-    put(&*store, Tree::Records, b"k", &large(0));
+    put(&*store, Tree::Records, b"k", &large_value(0));
     std::thread::scope(|scope| {
         let writer = scope.spawn(|| {
             for byte in 1..60 {
-                let value = large(byte);
+                let value = large_value(byte);
                 put(&*store, Tree::Records, b"k", &value[..value.len() - usize::from(byte) * 1_000]);
             }
         });
         while !writer.is_finished() {
             let value = store.get(Tree::Records, b"k").unwrap().unwrap();
-            assert!(large(value[0]).starts_with(&value));
+            assert!(large_value(value[0]).starts_with(&value));
         }
     });
 }
@@ -205,13 +207,13 @@ macro_rules! contract {
             use super::*;
 
             #[test]
-            fn what_was_put_is_read() {
-                super::what_was_put_is_read(&$disk);
+            fn get_returns_written_values() {
+                super::get_returns_written_values(&$disk);
             }
 
             #[test]
-            fn overwriting_and_removing() {
-                super::overwriting_and_removing(&$disk);
+            fn overwrites_and_removes_values() {
+                super::overwrites_and_removes_values(&$disk);
             }
 
             #[test]
@@ -230,23 +232,23 @@ macro_rules! contract {
             }
 
             #[test]
-            fn what_was_synced_is_there_after_reopening() {
-                super::what_was_synced_is_there_after_reopening(&$disk);
+            fn synced_data_survives_reopening() {
+                super::synced_data_survives_reopening(&$disk);
             }
 
             #[test]
-            fn blocks_are_kept_by_number() {
-                super::blocks_are_kept_by_number(&$disk);
+            fn stores_log_blocks_by_number() {
+                super::stores_log_blocks_by_number(&$disk);
             }
 
             #[test]
-            fn readers_see_whole_values() {
-                super::readers_see_whole_values(&$disk);
+            fn reads_of_large_values_are_atomic() {
+                super::reads_of_large_values_are_atomic(&$disk);
             }
 
             #[test]
-            fn it_behaves_like_a_map() {
-                super::model::it_behaves_like_a_map(|| $disk);
+            fn matches_btree_map() {
+                super::model::matches_btree_map(|| $disk);
             }
         }
     )*};
@@ -254,16 +256,16 @@ macro_rules! contract {
 
 contract! {
     sled_store => SledDisk::new();
-    sealed_sled_store => Sealed::new(SledDisk::new());
+    sealed_sled_store => EncryptedDisk::new(SledDisk::new());
     sim_store => SimDisk::new();
-    sealed_sim_store => Sealed::new(SimDisk::new());
+    sealed_sim_store => EncryptedDisk::new(SimDisk::new());
 }
 
 #[test]
-fn a_simulated_crash_loses_unsynced_batches_whole() {
+fn simulated_crash_never_keeps_part_of_a_batch() {
     for seed in 0..20 {
         let disk = SimDisk::new();
-        let store = Disk::open(&disk);
+        let store = TestDisk::open(&disk);
         put(&*store, Tree::Partitions, b"synced", b"");
         store.sync().unwrap();
         for number in 0..9_u8 {
@@ -274,27 +276,27 @@ fn a_simulated_crash_loses_unsynced_batches_whole() {
         }
         disk.crash(if seed == 0 { Crash::Clean } else { Crash::Torn { seed } });
         assert!(store.get(Tree::Partitions, b"synced").is_err(), "the crashed node still has its disk");
-        let store = Disk::open(&disk);
+        let store = TestDisk::open(&disk);
         assert!(store.get(Tree::Partitions, b"synced").unwrap().is_some());
-        let kept = store.scan(Tree::Records, b"", b"\xff", 99).unwrap();
-        assert_eq!(store.scan(Tree::Partitions, b"", b"a", 99).unwrap(), kept);
-        let expected: Vec<_> = (0..kept.len() as u8).map(|number| (vec![number], vec![])).collect();
-        assert_eq!(kept, expected, "not the oldest ones were kept");
-        assert!(seed > 0 || kept.is_empty());
+        let surviving = store.scan(Tree::Records, b"", b"\xff", 99).unwrap();
+        assert_eq!(store.scan(Tree::Partitions, b"", b"a", 99).unwrap(), surviving);
+        let expected: Vec<_> = (0..surviving.len() as u8).map(|number| (vec![number], vec![])).collect();
+        assert_eq!(surviving, expected, "not the oldest ones were kept");
+        assert!(seed > 0 || surviving.is_empty());
     }
 }
 
 #[test]
-fn simulated_faults_strike_once_asked_for() {
+fn injected_faults_take_effect() {
     let disk = SimDisk::new();
-    let store = Disk::open(&disk);
+    let store = TestDisk::open(&disk);
     put(&*store, Tree::Partitions, b"a", b"1");
     disk.fail_next_sync();
     assert!(store.sync().is_err());
     assert!(store.sync().is_err(), "a sync after a failed one proves nothing");
     assert!(store.apply(Batch::default()).is_err());
     disk.crash(Crash::Clean);
-    let store = Disk::open(&disk);
+    let store = TestDisk::open(&disk);
     assert_eq!(store.get(Tree::Partitions, b"a").unwrap(), None);
 
     disk.set_failing(true);

@@ -49,9 +49,9 @@ pub fn unframe<'a>(place: &str, value: &'a [u8]) -> Result<&'a [u8], StoreError>
     match value.split_first() {
         Some((&VALUE_VERSION, payload)) => Ok(payload),
         Some((version, _)) => {
-            Err(corrupt(place, format!("value has version {version}, expected {VALUE_VERSION}")))
+            Err(corruption_error(place, format!("value has version {version}, expected {VALUE_VERSION}")))
         }
-        None => Err(corrupt(place, "empty value".to_owned())),
+        None => Err(corruption_error(place, "empty value".to_owned())),
     }
 }
 
@@ -123,7 +123,7 @@ impl StoreKey for MetaKey {
             K::WrappedKeys,
             K::RestoredSnapshot,
         ];
-        known.into_iter().find(|key| bytes == [*key as u8]).ok_or_else(|| no_key(Self::TREE))
+        known.into_iter().find(|key| bytes == [*key as u8]).ok_or_else(|| invalid_key_error(Self::TREE))
     }
 }
 
@@ -144,7 +144,7 @@ impl BlockKey {
     /// Returns an upper bound that sorts after every block key, for use with [`super::Store::last_before`].
     #[must_use]
     pub fn end() -> Vec<u8> {
-        behind(Self(u64::MAX).encode())
+        key_successor(Self(u64::MAX).encode())
     }
 }
 
@@ -156,7 +156,10 @@ impl StoreKey for BlockKey {
     }
 
     fn decode(bytes: &[u8]) -> Result<Self, StoreError> {
-        bytes.try_into().map(|bytes| Self(u64::from_be_bytes(bytes))).map_err(|_| no_key(Self::TREE))
+        bytes
+            .try_into()
+            .map(|bytes| Self(u64::from_be_bytes(bytes)))
+            .map_err(|_| invalid_key_error(Self::TREE))
     }
 }
 
@@ -178,10 +181,10 @@ impl RecordKey {
     #[must_use]
     pub fn range(partition: Partition, after: Option<Key>) -> KeyRange {
         let from = match after {
-            Some(key) => behind(Self { partition, key }.encode()),
+            Some(key) => key_successor(Self { partition, key }.encode()),
             None => partition.0.to_be_bytes().to_vec(),
         };
-        KeyRange { from, to: behind(Self { partition, key: Key([0xff; 16]) }.encode()) }
+        KeyRange { from, to: key_successor(Self { partition, key: Key([0xff; 16]) }.encode()) }
     }
 }
 
@@ -193,8 +196,8 @@ impl StoreKey for RecordKey {
     }
 
     fn decode(bytes: &[u8]) -> Result<Self, StoreError> {
-        let (partition, key) = bytes.split_first_chunk().ok_or_else(|| no_key(Self::TREE))?;
-        let key = key.try_into().map_err(|_| no_key(Self::TREE))?;
+        let (partition, key) = bytes.split_first_chunk().ok_or_else(|| invalid_key_error(Self::TREE))?;
+        let key = key.try_into().map_err(|_| invalid_key_error(Self::TREE))?;
         Ok(Self { partition: Partition(u16::from_be_bytes(*partition)), key: Key(key) })
     }
 }
@@ -210,7 +213,7 @@ impl PartitionKey {
     /// Returns the key range that covers all partitions.
     #[must_use]
     pub fn range() -> KeyRange {
-        KeyRange { from: Vec::new(), to: behind(Self(Partition(u16::MAX)).encode()) }
+        KeyRange { from: Vec::new(), to: key_successor(Self(Partition(u16::MAX)).encode()) }
     }
 }
 
@@ -222,7 +225,7 @@ impl StoreKey for PartitionKey {
     }
 
     fn decode(bytes: &[u8]) -> Result<Self, StoreError> {
-        let number = bytes.try_into().map_err(|_| no_key(Self::TREE))?;
+        let number = bytes.try_into().map_err(|_| invalid_key_error(Self::TREE))?;
         Ok(Self(Partition(u16::from_be_bytes(number))))
     }
 }
@@ -244,7 +247,7 @@ pub enum RaftKey {
     Log(u64),
 }
 
-const RAFT_LOG: u8 = 16;
+const RAFT_LOG_PREFIX: u8 = 16;
 
 impl RaftKey {
     /// Returns the key range of the Raft log entries with indexes `from..to`.
@@ -256,7 +259,7 @@ impl RaftKey {
     /// Returns an upper bound that sorts after the key of every Raft log entry.
     #[must_use]
     pub fn log_end() -> Vec<u8> {
-        behind(Self::Log(u64::MAX).encode())
+        key_successor(Self::Log(u64::MAX).encode())
     }
 }
 
@@ -270,7 +273,7 @@ impl StoreKey for RaftKey {
             Self::LastPurged => vec![3],
             Self::StateMachine => vec![4],
             Self::Snapshot => vec![5],
-            Self::Log(index) => [&[RAFT_LOG], &index.to_be_bytes()[..]].concat(),
+            Self::Log(index) => [&[RAFT_LOG_PREFIX], &index.to_be_bytes()[..]].concat(),
         }
     }
 
@@ -281,11 +284,11 @@ impl StoreKey for RaftKey {
             [3] => Ok(Self::LastPurged),
             [4] => Ok(Self::StateMachine),
             [5] => Ok(Self::Snapshot),
-            [RAFT_LOG, index @ ..] => {
-                let index = index.try_into().map_err(|_| no_key(Self::TREE))?;
+            [RAFT_LOG_PREFIX, index @ ..] => {
+                let index = index.try_into().map_err(|_| invalid_key_error(Self::TREE))?;
                 Ok(Self::Log(u64::from_be_bytes(index)))
             }
-            _ => Err(no_key(Self::TREE)),
+            _ => Err(invalid_key_error(Self::TREE)),
         }
     }
 }
@@ -380,7 +383,8 @@ macro_rules! meta_value {
             fn decode(bytes: &[u8]) -> Result<Self, StoreError> {
                 let decode: fn(&[u8]) -> Option<Self> = $decode;
                 let place = concat!("the node's ", stringify!($key));
-                decode(unframe(place, bytes)?).ok_or_else(|| corrupt(place, "invalid value".to_owned()))
+                decode(unframe(place, bytes)?)
+                    .ok_or_else(|| corruption_error(place, "invalid value".to_owned()))
             }
         }
     };
@@ -425,16 +429,16 @@ meta_value!(SealFingerprint, SealFingerprint, |it| it.0.clone(), |bytes| Some(Se
 meta_value!(Contacts, Contacts, |it| it.0.clone(), |bytes| Some(Self(bytes.to_vec())));
 
 /// Returns the smallest byte string that sorts after `key`.
-fn behind(mut key: Vec<u8>) -> Vec<u8> {
+fn key_successor(mut key: Vec<u8>) -> Vec<u8> {
     key.push(0);
     key
 }
 
-fn no_key(tree: Tree) -> StoreError {
-    corrupt(&format!("the tree {tree:?}"), "invalid key for this tree".to_owned())
+fn invalid_key_error(tree: Tree) -> StoreError {
+    corruption_error(&format!("the tree {tree:?}"), "invalid key for this tree".to_owned())
 }
 
-fn corrupt(place: &str, detail: String) -> StoreError {
+fn corruption_error(place: &str, detail: String) -> StoreError {
     StoreError::Corrupt { place: place.to_owned(), detail }
 }
 

@@ -12,14 +12,14 @@
 
 use xxhash_rust::xxh3::xxh3_64;
 
-const MARK: [u8; 4] = *b"SjLg";
-const HASH_BYTES: usize = 8;
-const FIELDS_BYTES: usize = 4 + 1 + 8 + 8 + 8 + 4;
-const HEAD_BYTES: usize = FIELDS_BYTES + HASH_BYTES;
+const FRAME_MAGIC: [u8; 4] = *b"SjLg";
+const CHECKSUM_BYTES: usize = 8;
+const HEADER_FIELDS_BYTES: usize = 4 + 1 + 8 + 8 + 8 + 4;
+const HEADER_BYTES: usize = HEADER_FIELDS_BYTES + CHECKSUM_BYTES;
 
 /// Whether a frame writes or removes a block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum FrameKind {
     /// Writes a block, replacing any earlier block with the same number.
     Block = 1,
     /// Removes a block.
@@ -28,85 +28,88 @@ pub(super) enum Kind {
 
 /// The header that precedes the block in a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Head {
-    pub(super) kind: Kind,
+pub(super) struct FrameHeader {
+    pub(super) kind: FrameKind,
     pub(super) sequence: u64,
-    pub(super) synced: u64,
-    pub(super) number: u64,
+    pub(super) synced_below: u64,
+    pub(super) block_number: u64,
 }
 
 /// A frame that was found while scanning a log file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Found {
-    pub(super) head: Head,
+pub(super) struct ScannedFrame {
+    pub(super) header: FrameHeader,
     /// The byte offset of the frame within the file.
     pub(super) offset: usize,
     /// The length of the frame's block, in bytes.
-    pub(super) bytes: usize,
+    pub(super) block_len: usize,
     /// Whether the block is complete and matches its checksum.
-    pub(super) is_whole: bool,
+    pub(super) is_intact: bool,
 }
 
-impl Found {
+impl ScannedFrame {
     /// Returns the byte offset of the frame's block within the file.
     pub(super) fn block_offset(&self) -> usize {
-        self.offset + HEAD_BYTES
+        self.offset + HEADER_BYTES
     }
 }
 
 /// A frame that is ready to be written. It borrows its block to avoid a copy.
 pub(super) struct Frame<'b> {
-    head: Vec<u8>,
+    header: Vec<u8>,
     block: &'b [u8],
-    hash: [u8; HASH_BYTES],
+    checksum: [u8; CHECKSUM_BYTES],
 }
 
 impl<'b> Frame<'b> {
-    pub(super) fn new(Head { kind, sequence, synced, number }: Head, block: &'b [u8]) -> Self {
-        let mut head = Vec::with_capacity(HEAD_BYTES);
-        head.extend_from_slice(&MARK);
-        head.push(kind as u8);
-        head.extend_from_slice(&sequence.to_be_bytes());
-        head.extend_from_slice(&synced.to_be_bytes());
-        head.extend_from_slice(&number.to_be_bytes());
-        head.extend_from_slice(&u32::try_from(block.len()).unwrap_or(u32::MAX).to_be_bytes());
-        head.extend_from_slice(&xxh3_64(&head).to_be_bytes());
-        Self { head, block, hash: xxh3_64(block).to_be_bytes() }
+    pub(super) fn new(
+        FrameHeader { kind, sequence, synced_below, block_number }: FrameHeader,
+        block: &'b [u8],
+    ) -> Self {
+        let mut header = Vec::with_capacity(HEADER_BYTES);
+        header.extend_from_slice(&FRAME_MAGIC);
+        header.push(kind as u8);
+        header.extend_from_slice(&sequence.to_be_bytes());
+        header.extend_from_slice(&synced_below.to_be_bytes());
+        header.extend_from_slice(&block_number.to_be_bytes());
+        header.extend_from_slice(&u32::try_from(block.len()).unwrap_or(u32::MAX).to_be_bytes());
+        header.extend_from_slice(&xxh3_64(&header).to_be_bytes());
+        Self { header, block, checksum: xxh3_64(block).to_be_bytes() }
     }
 
     /// Returns the header, the block and the checksum, for a vectored write.
     pub(super) fn parts(&self) -> [&[u8]; 3] {
-        [&self.head, self.block, &self.hash]
+        [&self.header, self.block, &self.checksum]
     }
 }
 
 /// Verifies and strips the checksum at the end of `block`. Returns `None` if the block is corrupt.
-pub(super) fn check(mut block: Vec<u8>) -> Option<Vec<u8>> {
-    let is_whole = is_whole(&block);
-    block.truncate(block.len().saturating_sub(HASH_BYTES));
+pub(super) fn verify_and_strip_checksum(mut block: Vec<u8>) -> Option<Vec<u8>> {
+    let is_whole = has_valid_checksum(&block);
+    block.truncate(block.len().saturating_sub(CHECKSUM_BYTES));
     is_whole.then_some(block)
 }
 
 /// Returns whether `block` ends with a checksum that matches its content.
-fn is_whole(block: &[u8]) -> bool {
-    let hashed = block.split_last_chunk::<HASH_BYTES>();
+fn has_valid_checksum(block: &[u8]) -> bool {
+    let hashed = block.split_last_chunk::<CHECKSUM_BYTES>();
     hashed.is_some_and(|(content, hash)| xxh3_64(content).to_be_bytes() == *hash)
 }
 
 /// Returns the length of a block plus its checksum, which is the input length for
 /// [`verify_and_strip_checksum`].
-pub(super) fn checked_bytes(block_bytes: usize) -> usize {
-    block_bytes + HASH_BYTES
+pub(super) fn len_with_checksum(block_bytes: usize) -> usize {
+    block_bytes + CHECKSUM_BYTES
 }
 
 /// Returns all frames in a file's contents. Corrupt data is skipped up to the next valid header.
-pub(super) fn read(file: &[u8]) -> Vec<Found> {
+pub(super) fn scan_frames(file: &[u8]) -> Vec<ScannedFrame> {
     let mut found = Vec::new();
     let mut at = 0;
-    while let Some(frame) = next(file, at) {
+    while let Some(frame) = find_next_frame(file, at) {
         // A torn block may be shorter than its header says, so resume the search right after the header.
-        at = if frame.is_whole {
-            frame.block_offset() + checked_bytes(frame.bytes)
+        at = if frame.is_intact {
+            frame.block_offset() + len_with_checksum(frame.block_len)
         } else {
             frame.block_offset()
         };
@@ -116,36 +119,37 @@ pub(super) fn read(file: &[u8]) -> Vec<Found> {
 }
 
 /// Returns the first frame with a valid header at or after the offset `from`.
-fn next(file: &[u8], from: usize) -> Option<Found> {
-    let heads = file.get(from..)?.windows(HEAD_BYTES).enumerate();
-    let (ahead, (head, bytes)) = heads
-        .filter(|(_, window)| window.starts_with(&MARK))
-        .find_map(|(at, window)| Some((at, decode(window)?)))?;
-    let offset = from + ahead;
-    let block_at = offset + HEAD_BYTES;
-    let block = file.get(block_at..).and_then(|rest| rest.get(..checked_bytes(bytes)));
-    let is_whole = block.is_some_and(is_whole);
-    Some(Found { head, offset, bytes, is_whole })
+fn find_next_frame(file: &[u8], from: usize) -> Option<ScannedFrame> {
+    let heads = file.get(from..)?.windows(HEADER_BYTES).enumerate();
+    let (skipped_bytes, (header, block_len)) = heads
+        .filter(|(_, window)| window.starts_with(&FRAME_MAGIC))
+        .find_map(|(at, window)| Some((at, decode_header(window)?)))?;
+    let offset = from + skipped_bytes;
+    let block_at = offset + HEADER_BYTES;
+    let block = file.get(block_at..).and_then(|rest| rest.get(..len_with_checksum(block_len)));
+    let is_intact = block.is_some_and(has_valid_checksum);
+    Some(ScannedFrame { header, offset, block_len, is_intact })
 }
 
 /// Decodes a frame header and the length of its block. Returns `None` if the bytes are not a valid header.
-fn decode(head: &[u8]) -> Option<(Head, usize)> {
-    let (fields, hash) = head.split_last_chunk::<HASH_BYTES>()?;
+fn decode_header(head: &[u8]) -> Option<(FrameHeader, usize)> {
+    let (fields, hash) = head.split_last_chunk::<CHECKSUM_BYTES>()?;
     if xxh3_64(fields).to_be_bytes() != *hash {
         return None;
     }
-    let (kind, rest) = fields.strip_prefix(&MARK)?.split_first()?;
+    let (kind, rest) = fields.strip_prefix(&FRAME_MAGIC)?.split_first()?;
     let (sequence, rest) = rest.split_first_chunk()?;
-    let (synced, rest) = rest.split_first_chunk()?;
-    let (number, length) = rest.split_first_chunk()?;
+    let (synced_below, rest) = rest.split_first_chunk()?;
+    let (block_number, length) = rest.split_first_chunk()?;
     let kind = match kind {
-        1 => Kind::Block,
-        2 => Kind::Removal,
+        1 => FrameKind::Block,
+        2 => FrameKind::Removal,
         _ => return None,
     };
-    let [sequence, synced, number] = [sequence, synced, number].map(|bytes| u64::from_be_bytes(*bytes));
+    let [sequence, synced_below, block_number] =
+        [sequence, synced_below, block_number].map(|bytes| u64::from_be_bytes(*bytes));
     let bytes = usize::try_from(u32::from_be_bytes(length.try_into().ok()?)).ok()?;
-    Some((Head { kind, sequence, synced, number }, bytes))
+    Some((FrameHeader { kind, sequence, synced_below, block_number }, bytes))
 }
 
 #[cfg(test)]
@@ -154,57 +158,62 @@ mod tests {
 
     use super::*;
 
-    fn file(blocks: &[Vec<u8>]) -> Vec<u8> {
+    fn encode_file(blocks: &[Vec<u8>]) -> Vec<u8> {
         let mut out = Vec::new();
         for (sequence, block) in (1..).zip(blocks) {
-            let head = Head { kind: Kind::Block, sequence, synced: 1, number: sequence * 10 };
+            let head = FrameHeader {
+                kind: FrameKind::Block,
+                sequence,
+                synced_below: 1,
+                block_number: sequence * 10,
+            };
             out.extend(Frame::new(head, block).parts().concat());
         }
         out
     }
 
-    fn blocks() -> impl Strategy<Value = Vec<Vec<u8>>> {
+    fn arb_blocks() -> impl Strategy<Value = Vec<Vec<u8>>> {
         proptest::collection::vec(proptest::collection::vec(any::<u8>(), 0..60), 1..6)
     }
 
     proptest! {
         #[test]
-        fn what_was_written_is_found(blocks in blocks()) {
-            let file = file(&blocks);
-            let found = read(&file);
+        fn scan_finds_all_written_frames(blocks in arb_blocks()) {
+            let file = encode_file(&blocks);
+            let found = scan_frames(&file);
             prop_assert_eq!(found.len(), blocks.len());
             for ((sequence, found), block) in (1..).zip(found).zip(blocks) {
-                prop_assert!(found.is_whole && found.head.sequence == sequence && found.head.number == sequence * 10);
-                let read = file[found.block_offset()..][..checked_bytes(found.bytes)].to_vec();
-                prop_assert_eq!(check(read), Some(block));
+                prop_assert!(found.is_intact && found.header.sequence == sequence && found.header.block_number == sequence * 10);
+                let read = file[found.block_offset()..][..len_with_checksum(found.block_len)].to_vec();
+                prop_assert_eq!(verify_and_strip_checksum(read), Some(block));
             }
         }
 
         #[test]
-        fn a_flipped_bit_costs_one_block_at_most(blocks in blocks(), at: prop::sample::Index) {
-            let mut file = file(&blocks);
-            let whole = read(&file);
+        fn fuzz_bit_flip_loses_only_one_block(blocks in arb_blocks(), at: prop::sample::Index) {
+            let mut file = encode_file(&blocks);
+            let whole = scan_frames(&file);
             let bit = at.index(file.len() * 8);
             file[bit / 8] ^= 1 << (bit % 8);
-            let found = read(&file);
-            let intact: Vec<_> = found.iter().filter(|found| found.is_whole).copied().collect();
+            let found = scan_frames(&file);
+            let intact: Vec<_> = found.iter().filter(|found| found.is_intact).copied().collect();
             prop_assert_eq!(intact.len(), blocks.len() - 1);
             prop_assert!(intact.iter().all(|found| whole.contains(found)), "what is damaged passes for whole");
         }
 
         #[test]
-        fn a_cut_file_keeps_all_before_the_cut(blocks in blocks(), at: prop::sample::Index) {
-            let file = file(&blocks);
+        fn fuzz_truncated_file_keeps_all_complete_frames(blocks in arb_blocks(), at: prop::sample::Index) {
+            let file = encode_file(&blocks);
             let cut = at.index(file.len());
-            let whole = read(&file).into_iter().filter(|found| found.block_offset() + checked_bytes(found.bytes) <= cut);
-            let kept = read(&file[..cut]).into_iter().filter(|found| found.is_whole);
+            let whole = scan_frames(&file).into_iter().filter(|found| found.block_offset() + len_with_checksum(found.block_len) <= cut);
+            let kept = scan_frames(&file[..cut]).into_iter().filter(|found| found.is_intact);
             prop_assert!(kept.eq(whole));
         }
 
         #[test]
-        fn noise_never_panics(noise in proptest::collection::vec(any::<u8>(), 0..200)) {
-            prop_assert_eq!(read(&noise), vec![]);
-            prop_assert_eq!(read(&[&MARK[..], &noise].concat()), vec![]);
+        fn fuzz_scanning_random_bytes_finds_no_frames(noise in proptest::collection::vec(any::<u8>(), 0..200)) {
+            prop_assert_eq!(scan_frames(&noise), vec![]);
+            prop_assert_eq!(scan_frames(&[&FRAME_MAGIC[..], &noise].concat()), vec![]);
         }
     }
 }

@@ -21,73 +21,77 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use self::frame::{Frame, Head, Kind};
+use self::frame::{Frame, FrameHeader, FrameKind};
 use super::StoreError;
-use super::files::{io, sync_directory, write_all_vectored};
+use super::files::{io_error, sync_directory, write_all_vectored};
 
 /// The size at which a log file is closed and a new one is started, in bytes.
-const FILE_BYTES: u64 = 8 << 20;
+const FILE_ROTATION_BYTES: u64 = 8 << 20;
 
 /// The append-only files that contain a store's replication log.
 pub(super) struct LogFiles {
     directory: PathBuf,
-    state: Mutex<State>,
+    state: Mutex<LogFilesState>,
 }
 
 #[derive(Default)]
-struct State {
+struct LogFilesState {
     /// The log files, by the sequence number of their first frame.
-    files: BTreeMap<u64, Size>,
+    files: BTreeMap<u64, FileUsage>,
     /// The location of each live block, by block number.
-    blocks: BTreeMap<u64, Place>,
+    blocks: BTreeMap<u64, BlockLocation>,
     /// The file that receives new frames. It is `None` until this process first writes to the log.
-    open: Option<Arc<File>>,
+    active_file: Option<Arc<File>>,
     /// The sequence number of the next frame.
-    next: u64,
+    next_sequence: u64,
     /// All frames with a lower sequence number are synced to disk.
-    synced: u64,
+    synced_below: u64,
 }
 
 /// The size of a log file, and the number of live blocks in it.
 #[derive(Default)]
-struct Size {
+struct FileUsage {
     bytes: u64,
     /// The number of blocks in the file that have not been rewritten or removed.
-    blocks: usize,
+    live_blocks: usize,
 }
 
 /// The location of a block within the log files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Place {
-    file: u64,
+struct BlockLocation {
+    file_number: u64,
     offset: u64,
-    bytes: usize,
+    length: usize,
 }
 
 impl LogFiles {
     /// Reads a block and verifies its checksum. Returns `None` if no block has this number.
-    fn block(&self, number: u64) -> Result<Option<Vec<u8>>, StoreError> {
+    fn read_block(&self, number: u64) -> Result<Option<Vec<u8>>, StoreError> {
         loop {
-            let Some(place) = self.state.lock().blocks.get(&number).copied() else { return Ok(None) };
-            match self.read(place) {
+            let Some(location) = self.state.lock().blocks.get(&number).copied() else { return Ok(None) };
+            match self.read_block_with_checksum(location) {
                 Ok(read) => {
-                    return frame::check(read).map(Some).ok_or_else(|| corrupt(number));
+                    return frame::verify_and_strip_checksum(read)
+                        .map(Some)
+                        .ok_or_else(|| corrupt_block_error(number));
                 }
                 // The file may have been deleted since the lookup. In that case, the block was rewritten or
                 // removed, so look it up again.
                 Err(error) if error.kind() == ErrorKind::NotFound => {
-                    if self.state.lock().blocks.get(&number) == Some(&place) {
-                        return Err(io("reading the log")(error));
+                    if self.state.lock().blocks.get(&number) == Some(&location) {
+                        return Err(io_error("reading the log")(error));
                     }
                 }
-                Err(error) if error.kind() == ErrorKind::UnexpectedEof => return Err(corrupt(number)),
-                Err(error) => return Err(io("reading the log")(error)),
+                Err(error) if error.kind() == ErrorKind::UnexpectedEof => {
+                    return Err(corrupt_block_error(number));
+                }
+                Err(error) => return Err(io_error("reading the log")(error)),
             }
         }
     }
 
     /// Returns up to `items_max` block numbers in `from..to`, in ascending order.
-    fn numbers(&self, from: u128, to: u128, items_max: usize) -> Vec<u64> {
+    fn block_numbers(&self, from: u128, to: u128, items_max: usize) -> Vec<u64> {
         let Ok(from) = u64::try_from(from) else { return Vec::new() };
         let state = self.state.lock();
         let numbers = state.blocks.range(from..).map(|(number, _)| *number);
@@ -95,117 +99,121 @@ impl LogFiles {
     }
 
     /// Returns the highest block number that is below `to`.
-    fn last_number_before(&self, to: u128) -> Option<u64> {
+    fn last_block_before(&self, to: u128) -> Option<u64> {
         let state = self.state.lock();
         state.blocks.keys().rev().copied().find(|number| u128::from(*number) < to)
     }
 
     /// Appends one frame per change. Each change is a block number and the block's content, or `None` to
     /// remove the block.
-    fn write<'c>(&self, changes: &'c [(u64, Option<Vec<u8>>)]) -> Result<(), StoreError> {
+    fn append_changes<'c>(&self, changes: &'c [(u64, Option<Vec<u8>>)]) -> Result<(), StoreError> {
         let mut state = self.state.lock();
-        let (number, file) = self.newest(&mut state)?;
+        let (number, file) = self.writable_file(&mut state)?;
         let frame = |(sequence, (number, block)): (u64, &'c (u64, Option<Vec<u8>>))| {
-            let kind = if block.is_some() { Kind::Block } else { Kind::Removal };
-            let head = Head { kind, sequence, synced: state.synced, number: *number };
+            let kind = if block.is_some() { FrameKind::Block } else { FrameKind::Removal };
+            let head =
+                FrameHeader { kind, sequence, synced_below: state.synced_below, block_number: *number };
             Frame::new(head, block.as_deref().unwrap_or_default())
         };
-        let frames: Vec<_> = (state.next..).zip(changes).map(frame).collect();
+        let frames: Vec<_> = (state.next_sequence..).zip(changes).map(frame).collect();
         let mut parts: Vec<_> = frames.iter().flat_map(Frame::parts).map(IoSlice::new).collect();
-        write_all_vectored(&*file, &mut parts).map_err(io("writing the log"))?;
-        state.next += frames.len() as u64;
+        write_all_vectored(&*file, &mut parts).map_err(io_error("writing the log"))?;
+        state.next_sequence += frames.len() as u64;
         for (frame, (block_number, block)) in frames.iter().zip(changes) {
-            let [before, bytes, behind] = frame.parts().map(<[u8]>::len);
+            let [header_len, length, checksum_len] = frame.parts().map(<[u8]>::len);
             let size = state.files.entry(number).or_default();
-            let place = Place { file: number, offset: size.bytes + before as u64, bytes };
-            size.bytes += (before + bytes + behind) as u64;
-            state.set(*block_number, block.is_some().then_some(place));
+            let location =
+                BlockLocation { file_number: number, offset: size.bytes + header_len as u64, length };
+            size.bytes += (header_len + length + checksum_len) as u64;
+            state.set_block_location(*block_number, block.is_some().then_some(location));
         }
-        self.remove_old(&mut state)
+        self.delete_obsolete_files(&mut state)
     }
 
     /// Syncs all frames that have been written so far to disk.
     pub(super) fn sync(&self) -> Result<(), StoreError> {
         let (file, next) = {
             let state = self.state.lock();
-            match &state.open {
-                Some(file) if state.synced < state.next => (Arc::clone(file), state.next),
+            match &state.active_file {
+                Some(file) if state.synced_below < state.next_sequence => {
+                    (Arc::clone(file), state.next_sequence)
+                }
                 _ => return Ok(()),
             }
         };
         // Sync without the lock, so that writers can continue. Only the frames written before this point are
         // then marked as synced.
-        file.sync_data().map_err(io("syncing the log"))?;
+        file.sync_data().map_err(io_error("syncing the log"))?;
         let mut state = self.state.lock();
-        state.synced = state.synced.max(next);
+        state.synced_below = state.synced_below.max(next);
         Ok(())
     }
 
     /// Returns the total size of the log files, in bytes.
-    pub(super) fn bytes(&self) -> u64 {
+    pub(super) fn total_bytes(&self) -> u64 {
         self.state.lock().files.values().map(|size| size.bytes).sum()
     }
 
     /// Returns the file that receives the next frame, and its number. Starts a new file if there is no active
     /// file or it is full.
-    fn newest(&self, state: &mut State) -> Result<(u64, Arc<File>), StoreError> {
-        if let (Some((number, size)), Some(file)) = (state.files.last_key_value(), &state.open) {
-            if size.bytes < FILE_BYTES {
+    fn writable_file(&self, state: &mut LogFilesState) -> Result<(u64, Arc<File>), StoreError> {
+        if let (Some((number, size)), Some(file)) = (state.files.last_key_value(), &state.active_file) {
+            if size.bytes < FILE_ROTATION_BYTES {
                 return Ok((*number, Arc::clone(file)));
             }
             // Sync the full file first, so that only the newest file can lose frames in a power loss.
-            file.sync_data().map_err(io("syncing the log"))?;
-            state.synced = state.next;
+            file.sync_data().map_err(io_error("syncing the log"))?;
+            state.synced_below = state.next_sequence;
         }
-        let file = File::options().write(true).create_new(true).open(self.path(state.next));
-        let file = Arc::new(file.map_err(io("creating a log file"))?);
-        sync_directory(&self.directory).map_err(io("syncing the log directory"))?;
-        state.files.insert(state.next, Size::default());
-        state.open = Some(Arc::clone(&file));
-        Ok((state.next, file))
+        let file = File::options().write(true).create_new(true).open(self.file_path(state.next_sequence));
+        let file = Arc::new(file.map_err(io_error("creating a log file"))?);
+        sync_directory(&self.directory).map_err(io_error("syncing the log directory"))?;
+        state.files.insert(state.next_sequence, FileUsage::default());
+        state.active_file = Some(Arc::clone(&file));
+        Ok((state.next_sequence, file))
     }
 
-    fn remove_old(&self, state: &mut State) -> Result<(), StoreError> {
+    fn delete_obsolete_files(&self, state: &mut LogFilesState) -> Result<(), StoreError> {
         while state.files.len() > 1
-            && let Some(oldest) = state.files.first_entry().filter(|oldest| oldest.get().blocks == 0)
+            && let Some(oldest) = state.files.first_entry().filter(|oldest| oldest.get().live_blocks == 0)
         {
             let number = oldest.remove_entry().0;
-            fs::remove_file(self.path(number)).map_err(io("removing a log file"))?;
+            fs::remove_file(self.file_path(number)).map_err(io_error("removing a log file"))?;
         }
         Ok(())
     }
 
-    fn read(&self, place: Place) -> std::io::Result<Vec<u8>> {
-        let mut file = File::open(self.path(place.file))?;
-        file.seek(SeekFrom::Start(place.offset))?;
-        let mut read = vec![0; frame::checked_bytes(place.bytes)];
+    fn read_block_with_checksum(&self, location: BlockLocation) -> std::io::Result<Vec<u8>> {
+        let mut file = File::open(self.file_path(location.file_number))?;
+        file.seek(SeekFrom::Start(location.offset))?;
+        let mut read = vec![0; frame::len_with_checksum(location.length)];
         file.read_exact(&mut read)?;
         Ok(read)
     }
 
-    fn path(&self, number: u64) -> PathBuf {
+    fn file_path(&self, number: u64) -> PathBuf {
         self.directory.join(format!("{number:020}"))
     }
 }
 
-impl State {
+impl LogFilesState {
     /// Sets a block's location, or removes the block if `location` is `None`. Updates the files' live block
     /// counts.
-    fn set(&mut self, number: u64, place: Option<Place>) {
-        if let Some(place) = place {
-            self.files.entry(place.file).or_default().blocks += 1;
+    fn set_block_location(&mut self, number: u64, location: Option<BlockLocation>) {
+        if let Some(location) = location {
+            self.files.entry(location.file_number).or_default().live_blocks += 1;
         }
-        let before = match place {
-            Some(place) => self.blocks.insert(number, place),
+        let before = match location {
+            Some(location) => self.blocks.insert(number, location),
             None => self.blocks.remove(&number),
         };
-        if let Some(size) = before.and_then(|before| self.files.get_mut(&before.file)) {
-            size.blocks -= 1;
+        if let Some(size) = before.and_then(|before| self.files.get_mut(&before.file_number)) {
+            size.live_blocks -= 1;
         }
     }
 }
 
-fn corrupt(number: u64) -> StoreError {
+fn corrupt_block_error(number: u64) -> StoreError {
     StoreError::Corrupt { place: format!("log block {number}"), detail: "checksum mismatch".to_owned() }
 }
 

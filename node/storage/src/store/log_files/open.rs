@@ -9,46 +9,55 @@ use std::path::Path;
 
 use parking_lot::Mutex;
 
-use super::frame::{self, Found, Kind};
-use super::{LogFiles, Place, Size, State};
+use super::frame::{self, FrameKind, ScannedFrame};
+use super::{BlockLocation, FileUsage, LogFiles, LogFilesState};
 use crate::store::StoreError;
-use crate::store::files::{io, sync_directory};
+use crate::store::files::{io_error, sync_directory};
 
 /// A scanned frame, paired with the number of the file that contains it.
-type InFile = (u64, Found);
+type FrameInFile = (u64, ScannedFrame);
 
 impl LogFiles {
     /// Opens the log in `directory`, and creates the directory if it does not exist.
     pub(in crate::store) fn open(directory: &Path) -> Result<Self, StoreError> {
-        fs::create_dir_all(directory).map_err(io("creating the log directory"))?;
+        fs::create_dir_all(directory).map_err(io_error("creating the log directory"))?;
         if let Some(parent) = directory.parent() {
-            sync_directory(parent).map_err(io("syncing the data directory"))?;
+            sync_directory(parent).map_err(io_error("syncing the data directory"))?;
         }
         let log = Self { directory: directory.to_owned(), state: Mutex::default() };
-        let mut state = State { next: 1, ..State::default() };
-        let mut frames: Vec<InFile> = Vec::new();
-        for number in numbers(directory)? {
-            let bytes = fs::read(log.path(number)).map_err(io("reading the log"))?;
-            state.files.insert(number, Size { bytes: bytes.len() as u64, blocks: 0 });
-            frames.extend(frame::read(&bytes).into_iter().map(|found| (number, found)));
+        let mut state = LogFilesState { next_sequence: 1, ..LogFilesState::default() };
+        let mut frames: Vec<FrameInFile> = Vec::new();
+        for number in list_file_numbers(directory)? {
+            let bytes = fs::read(log.file_path(number)).map_err(io_error("reading the log"))?;
+            state.files.insert(number, FileUsage { bytes: bytes.len() as u64, live_blocks: 0 });
+            frames.extend(frame::scan_frames(&bytes).into_iter().map(|found| (number, found)));
         }
-        if let Some(cut) = interrupted(&frames) {
-            log.cut_off(&mut state, &frames, cut)?;
-            frames.truncate(cut);
+        if let Some(torn_index) = find_torn_tail(&frames) {
+            log.truncate_at_frame(&mut state, &frames, torn_index)?;
+            frames.truncate(torn_index);
         }
         for (file, found) in &frames {
-            let place = Place { file: *file, offset: found.block_offset() as u64, bytes: found.bytes };
-            state.set(found.head.number, (found.head.kind == Kind::Block).then_some(place));
+            let location = BlockLocation {
+                file_number: *file,
+                offset: found.block_offset() as u64,
+                length: found.block_len,
+            };
+            state.set_block_location(
+                found.header.block_number,
+                (found.header.kind == FrameKind::Block).then_some(location),
+            );
         }
-        let last = frames.iter().map(|(_, found)| found.head.sequence).max().unwrap_or_default();
+        let last = frames.iter().map(|(_, found)| found.header.sequence).max().unwrap_or_default();
         // A file without readable frames still uses up its number, so the next file needs a higher one.
-        state.next = (last + 1).max(state.files.keys().next_back().map_or(1, |number| number + 1));
-        state.synced = state.next;
-        log.remove_old(&mut state)?;
+        state.next_sequence = (last + 1).max(state.files.keys().next_back().map_or(1, |number| number + 1));
+        state.synced_below = state.next_sequence;
+        log.delete_obsolete_files(&mut state)?;
         if let Some(newest) = state.files.keys().next_back() {
             // A killed process may have left frames in the page cache. Sync them, because they now count as
             // durable.
-            File::open(log.path(*newest)).and_then(|file| file.sync_all()).map_err(io("syncing the log"))?;
+            File::open(log.file_path(*newest))
+                .and_then(|file| file.sync_all())
+                .map_err(io_error("syncing the log"))?;
         }
         *log.state.lock() = state;
         Ok(log)
@@ -56,31 +65,41 @@ impl LogFiles {
 
     /// Truncates the log at `frames[first_torn]`, so that a later startup cannot mistake the discarded frames
     /// for valid ones.
-    fn cut_off(&self, state: &mut State, frames: &[InFile], cut: usize) -> Result<(), StoreError> {
-        let Some((number, first)) = frames.get(cut) else { return Ok(()) };
+    fn truncate_at_frame(
+        &self,
+        state: &mut LogFilesState,
+        frames: &[FrameInFile],
+        first_torn: usize,
+    ) -> Result<(), StoreError> {
+        let Some((number, first)) = frames.get(first_torn) else { return Ok(()) };
         sojourn_base::info!(
-            frames = frames.len() - cut,
+            frames = frames.len() - first_torn,
             "truncating the end of the log, which was not synced before the node last stopped"
         );
-        let file = File::options().write(true).open(self.path(*number)).map_err(io("truncating the log"))?;
-        file.set_len(first.offset as u64).and_then(|()| file.sync_all()).map_err(io("truncating the log"))?;
+        let file = File::options()
+            .write(true)
+            .open(self.file_path(*number))
+            .map_err(io_error("truncating the log"))?;
+        file.set_len(first.offset as u64)
+            .and_then(|()| file.sync_all())
+            .map_err(io_error("truncating the log"))?;
         if let Some(size) = state.files.get_mut(number) {
             size.bytes = first.offset as u64;
         }
         for later in state.files.split_off(&(number + 1)).into_keys() {
-            fs::remove_file(self.path(later)).map_err(io("truncating the log"))?;
+            fs::remove_file(self.file_path(later)).map_err(io_error("truncating the log"))?;
         }
-        sync_directory(&self.directory).map_err(io("truncating the log"))
+        sync_directory(&self.directory).map_err(io_error("truncating the log"))
     }
 }
 
 /// Returns the index of the first unsynced frame that is torn or follows a missing frame, if there is one.
-fn interrupted(frames: &[InFile]) -> Option<usize> {
-    let synced = frames.iter().map(|(_, found)| found.head.synced).max()?;
+fn find_torn_tail(frames: &[FrameInFile]) -> Option<usize> {
+    let synced = frames.iter().map(|(_, found)| found.header.synced_below).max()?;
     let mut expected = synced;
     frames.iter().position(|(_, found)| {
-        let sequence = found.head.sequence;
-        let is_in_order = sequence < synced || (sequence == expected && found.is_whole);
+        let sequence = found.header.sequence;
+        let is_in_order = sequence < synced || (sequence == expected && found.is_intact);
         expected = expected.max(sequence + 1);
         !is_in_order
     })
@@ -88,10 +107,10 @@ fn interrupted(frames: &[InFile]) -> Option<usize> {
 
 /// Returns the numbers of the log files in ascending order. A file's number is the sequence number of its
 /// first frame.
-fn numbers(directory: &Path) -> Result<Vec<u64>, StoreError> {
+fn list_file_numbers(directory: &Path) -> Result<Vec<u64>, StoreError> {
     let mut numbers = Vec::new();
-    for entry in fs::read_dir(directory).map_err(io("listing the log files"))? {
-        let name = entry.map_err(io("listing the log files"))?.file_name();
+    for entry in fs::read_dir(directory).map_err(io_error("listing the log files"))? {
+        let name = entry.map_err(io_error("listing the log files"))?.file_name();
         numbers.extend(name.to_str().and_then(|name| name.parse::<u64>().ok()));
     }
     numbers.sort_unstable();

@@ -7,7 +7,7 @@ use crate::store::{Batch, Entry, StoreError};
 impl LogFiles {
     /// Implements [`crate::store::Store::get`] for the log tree.
     pub(in crate::store) fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
-        self.block(BlockKey::decode(key)?.0)
+        self.read_block(BlockKey::decode(key)?.0)
     }
 
     /// Implements [`crate::store::Store::scan`] for the log tree.
@@ -18,17 +18,17 @@ impl LogFiles {
         items_max: usize,
     ) -> Result<Vec<Entry>, StoreError> {
         let mut entries = Vec::new();
-        for number in self.numbers(bound(from), bound(to), items_max) {
+        for number in self.block_numbers(block_number_bound(from), block_number_bound(to), items_max) {
             // A block that was removed since the numbers were listed is skipped.
-            entries.extend(self.block(number)?.map(|block| (BlockKey(number).encode(), block)));
+            entries.extend(self.read_block(number)?.map(|block| (BlockKey(number).encode(), block)));
         }
         Ok(entries)
     }
 
     /// Implements [`crate::store::Store::last_before`] for the log tree.
     pub(in crate::store) fn last_before(&self, to: &[u8]) -> Result<Option<Entry>, StoreError> {
-        while let Some(number) = self.last_number_before(bound(to)) {
-            if let Some(block) = self.block(number)? {
+        while let Some(number) = self.last_block_before(block_number_bound(to)) {
+            if let Some(block) = self.read_block(number)? {
                 return Ok(Some((BlockKey(number).encode(), block)));
             }
         }
@@ -40,13 +40,13 @@ impl LogFiles {
     pub(in crate::store) fn apply(&self, batch: Batch) -> Result<(), StoreError> {
         let number = |(_, key, block): (_, Vec<u8>, _)| Ok((BlockKey::decode(&key)?.0, block));
         let changes: Vec<_> = batch.changes.into_iter().map(number).collect::<Result<_, StoreError>>()?;
-        self.write(&changes)
+        self.append_changes(&changes)
     }
 }
 
 /// Returns the lowest block number whose key sorts at or after `bytes`, which need not be a valid key. The
 /// result is a `u128` because it can exceed `u64::MAX`.
-fn bound(bytes: &[u8]) -> u128 {
+fn block_number_bound(bytes: &[u8]) -> u128 {
     let (number, rest) = bytes.split_at(bytes.len().min(BlockKey::BYTES));
     let mut padded = [0; BlockKey::BYTES];
     padded[..number.len()].copy_from_slice(number);

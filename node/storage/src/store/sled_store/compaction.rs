@@ -13,17 +13,17 @@ use sojourn_base::env::Environment;
 
 use super::super::StoreError;
 use super::database::Database;
-use super::layout::{KEYS_END, Plan, entry_bytes};
-use super::usage::Point;
-use super::{SledStore, StoreConfig, Writer};
+use super::layout::{KEY_UPPER_BOUND, WritePlan, entry_bytes};
+use super::usage::ScanCursor;
+use super::{SledStore, StoreConfig, WriterState};
 
 /// The live data counts as shrinking if it has lost more than 1/N of its size since the last check, where N
 /// is this value.
-const SHRINKING_ONE_IN: u64 = 50;
+const SHRINK_THRESHOLD_DIVISOR: u64 = 50;
 
 /// The result of one step of background disk maintenance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Progress {
+pub enum MaintenanceProgress {
     /// No maintenance is needed at the moment.
     Idle,
     /// A step was completed, and more steps remain.
@@ -50,7 +50,7 @@ pub fn should_compact(
 
 /// The sizes that the last compaction in this process started from and produced.
 #[derive(Clone, Copy, Default)]
-pub(super) struct Compacted {
+pub(super) struct CompactionResult {
     /// The size of the live data when the copy began, in bytes. Data that was removed later may already have
     /// been copied, and still uses space in the copy.
     live_bytes: u64,
@@ -58,10 +58,10 @@ pub(super) struct Compacted {
     disk_bytes: u64,
 }
 
-impl Compacted {
+impl CompactionResult {
     /// Estimates the compacted size for `live_bytes` of data, by scaling down the last result in proportion
     /// to the data removed since.
-    fn disk_bytes_for(self, live_bytes: u64) -> u64 {
+    fn estimate_disk_bytes(self, live_bytes: u64) -> u64 {
         let share = u128::from(self.disk_bytes) * u128::from(live_bytes);
         let share = share.checked_div(self.live_bytes.into()).and_then(|bytes| u64::try_from(bytes).ok());
         share.map_or(self.disk_bytes, |bytes| bytes.min(self.disk_bytes))
@@ -69,23 +69,23 @@ impl Compacted {
 }
 
 /// A compaction that is copying data into a new database.
-pub(super) struct Copying {
+pub(super) struct ActiveCompaction {
     target: Arc<Database>,
-    reached: Point,
+    cursor: ScanCursor,
     /// The size of the live data when the compaction began, in bytes, or 0 if it had not been counted yet.
     live_bytes: u64,
 }
 
-impl Copying {
+impl ActiveCompaction {
     /// Applies to the copy those changes of a batch whose keys have already been copied.
-    pub(super) fn mirror(&self, plan: &Plan) -> Result<(), StoreError> {
-        self.target.apply(plan.writes().filter(|(key, _)| self.reached.passed(key)))
+    pub(super) fn mirror_batch(&self, plan: &WritePlan) -> Result<(), StoreError> {
+        self.target.apply(plan.writes().filter(|(key, _)| self.cursor.has_passed(key)))
     }
 
-    fn step(&mut self, source: &Database, from: Vec<u8>, bytes_max: u64) -> Result<(), StoreError> {
-        let step = Step::read(source, from, bytes_max)?;
+    fn copy_next_page(&mut self, source: &Database, from: Vec<u8>, bytes_max: u64) -> Result<(), StoreError> {
+        let step = ScanPage::read(source, from, bytes_max)?;
         self.target.apply(step.entries.iter().map(|(key, value)| (&key[..], Some(&value[..]))))?;
-        self.reached = step.reached;
+        self.cursor = step.cursor;
         Ok(())
     }
 }
@@ -93,47 +93,49 @@ impl Copying {
 impl SledStore {
     /// Performs one step of disk maintenance. After startup, the steps count the live data once. Later steps
     /// compact the database when needed. Blocks on disk I/O.
-    pub fn upkeep(&self) -> Result<Progress, StoreError> {
-        let _upkeep = self.upkeep.lock();
+    pub fn run_maintenance_step(&self) -> Result<MaintenanceProgress, StoreError> {
+        let _upkeep = self.maintenance_lock.lock();
         {
             let mut writer = self.writer.lock();
             self.check_not_failed()?;
-            if writer.copying.is_none() {
-                let Some(live_bytes) = writer.live.total() else { return self.count_step(&mut writer) };
+            if writer.active_compaction.is_none() {
+                let Some(live_bytes) = writer.live_bytes.total() else {
+                    return self.count_live_bytes_step(&mut writer);
+                };
                 // Delete the copy that an aborted compaction may have left behind.
-                self.directory.remove_leftovers()?;
+                self.directory.remove_stale_databases()?;
                 // While many sessions are expiring, a compaction would copy data that is about to be deleted.
                 // The delay is finite, because the live data cannot keep shrinking by a fixed share forever.
-                let before = std::mem::replace(&mut writer.checked_live_bytes, live_bytes);
-                let is_shrinking = before.saturating_sub(live_bytes) > before / SHRINKING_ONE_IN;
-                let compacted = writer.compacted.disk_bytes_for(live_bytes);
+                let before = std::mem::replace(&mut writer.live_bytes_at_last_check, live_bytes);
+                let is_shrinking = before.saturating_sub(live_bytes) > before / SHRINK_THRESHOLD_DIVISOR;
+                let compacted = writer.last_compaction.estimate_disk_bytes(live_bytes);
                 if is_shrinking
                     || !should_compact(self.database_bytes()?, live_bytes, compacted, &self.config)
                 {
-                    return Ok(Progress::Idle);
+                    return Ok(MaintenanceProgress::Idle);
                 }
-                self.begin_copy(&mut writer)?;
+                self.begin_compaction(&mut writer)?;
             }
         }
-        self.copy_on()
+        self.advance_compaction()
     }
 
     /// Runs a full compaction now, regardless of the configured thresholds. Reads and writes continue
     /// concurrently.
     pub fn compact(&self) -> Result<(), StoreError> {
-        let _upkeep = self.upkeep.lock();
+        let _upkeep = self.maintenance_lock.lock();
         {
             let mut writer = self.writer.lock();
             self.check_not_failed()?;
-            if writer.copying.is_none() {
-                self.begin_copy(&mut writer)?;
+            if writer.active_compaction.is_none() {
+                self.begin_compaction(&mut writer)?;
             }
         }
         loop {
-            match self.copy_on()? {
-                Progress::Working => {}
-                Progress::Compacted => return Ok(()),
-                Progress::Idle => {
+            match self.advance_compaction()? {
+                MaintenanceProgress::Working => {}
+                MaintenanceProgress::Compacted => return Ok(()),
+                MaintenanceProgress::Idle => {
                     let detail = "a write to the new database failed".to_owned();
                     return Err(StoreError::Io { doing: "compacting", detail });
                 }
@@ -142,7 +144,7 @@ impl SledStore {
     }
 
     /// Starts a background task that performs disk maintenance until the store is dropped.
-    pub fn start_upkeep(self: &Arc<Self>, environment: &Environment) {
+    pub fn start_maintenance(self: &Arc<Self>, environment: &Environment) {
         // A weak reference lets the store be dropped while this task is still running.
         let store = Arc::downgrade(self);
         let interval = Duration::from_millis(self.config.compaction_check_interval_ms);
@@ -152,12 +154,14 @@ impl SledStore {
                 let (done, outcome) = tokio::sync::oneshot::channel();
                 let store = Weak::clone(&store);
                 spawn.blocking(Box::new(move || {
-                    let _ = done.send(store.upgrade().map(|store| store.upkeep()));
+                    let _ = done.send(store.upgrade().map(|store| store.run_maintenance_step()));
                 }));
                 match outcome.await {
-                    Ok(Some(Ok(Progress::Working))) => tokio::task::yield_now().await,
-                    Ok(Some(Ok(Progress::Compacted))) => sojourn_base::info!("disk compaction finished"),
-                    Ok(Some(Ok(Progress::Idle))) => tokio::time::sleep(interval).await,
+                    Ok(Some(Ok(MaintenanceProgress::Working))) => tokio::task::yield_now().await,
+                    Ok(Some(Ok(MaintenanceProgress::Compacted))) => {
+                        sojourn_base::info!("disk compaction finished")
+                    }
+                    Ok(Some(Ok(MaintenanceProgress::Idle))) => tokio::time::sleep(interval).await,
                     Ok(Some(Err(error))) => {
                         sojourn_base::error!(%error, "disk maintenance failed");
                         tokio::time::sleep(interval).await;
@@ -169,33 +173,36 @@ impl SledStore {
         environment.spawn.spawn("disk upkeep", Box::pin(task));
     }
 
-    fn count_step(&self, writer: &mut Writer) -> Result<Progress, StoreError> {
-        let Some(from) = writer.live.next() else { return Ok(Progress::Idle) };
-        let step = Step::read(&self.current.read(), from, self.config.compaction_step_bytes)?;
-        writer.live.counted(step.bytes, step.reached);
-        Ok(Progress::Working)
+    fn count_live_bytes_step(&self, writer: &mut WriterState) -> Result<MaintenanceProgress, StoreError> {
+        let Some(from) = writer.live_bytes.resume_key() else { return Ok(MaintenanceProgress::Idle) };
+        let step = ScanPage::read(&self.database.read(), from, self.config.compaction_step_bytes)?;
+        writer.live_bytes.add_scanned_bytes(step.bytes, step.cursor);
+        Ok(MaintenanceProgress::Working)
     }
 
-    pub(super) fn begin_copy(&self, writer: &mut Writer) -> Result<(), StoreError> {
+    pub(super) fn begin_compaction(&self, writer: &mut WriterState) -> Result<(), StoreError> {
         sojourn_base::info!("starting disk compaction");
-        let target = Arc::new(Database::open(&self.directory.prepare_next()?, self.config.cache_bytes)?);
-        let live_bytes = writer.live.total().unwrap_or_default();
-        writer.copying = Some(Copying { target, live_bytes, reached: Point::Start });
+        let target =
+            Arc::new(Database::open(&self.directory.prepare_next_database()?, self.config.cache_bytes)?);
+        let live_bytes = writer.live_bytes.total().unwrap_or_default();
+        writer.active_compaction = Some(ActiveCompaction { target, live_bytes, cursor: ScanCursor::Start });
         Ok(())
     }
 
     /// Copies the next page, or swaps the databases if the copy is complete. A failure aborts the compaction.
-    fn copy_on(&self) -> Result<Progress, StoreError> {
+    fn advance_compaction(&self) -> Result<MaintenanceProgress, StoreError> {
         let (target, live_bytes) = {
             let mut writer = self.writer.lock();
-            let Some(mut copying) = writer.copying.take() else { return Ok(Progress::Idle) };
-            if let Some(from) = copying.reached.next() {
-                copying.step(&self.current.read(), from, self.config.compaction_step_bytes)?;
-                writer.copying = Some(copying);
-                return Ok(Progress::Working);
+            let Some(mut copying) = writer.active_compaction.take() else {
+                return Ok(MaintenanceProgress::Idle);
+            };
+            if let Some(from) = copying.cursor.resume_key() {
+                copying.copy_next_page(&self.database.read(), from, self.config.compaction_step_bytes)?;
+                writer.active_compaction = Some(copying);
+                return Ok(MaintenanceProgress::Working);
             }
             let copied = (Arc::clone(&copying.target), copying.live_bytes);
-            writer.copying = Some(copying);
+            writer.active_compaction = Some(copying);
             copied
         };
         // Sync most of the copy without blocking writers, so that the swap has little left to sync.
@@ -203,50 +210,69 @@ impl SledStore {
         drop(target);
         let old = {
             let mut writer = self.writer.lock();
-            let target = writer.copying.take().and_then(|copying| Arc::into_inner(copying.target));
+            let target = writer.active_compaction.take().and_then(|copying| Arc::into_inner(copying.target));
             synced?;
-            let Some(target) = target else { return Ok(Progress::Idle) };
-            self.swap(target)?
+            let Some(target) = target else { return Ok(MaintenanceProgress::Idle) };
+            self.swap_database(target)?
         };
         // Close and delete the old database after releasing the writer lock, so that writers are not blocked.
         drop(old);
-        self.directory.remove_leftovers()?;
+        self.directory.remove_stale_databases()?;
         self.compactions.fetch_add(1, Ordering::Relaxed);
-        self.writer.lock().compacted = Compacted { live_bytes, disk_bytes: self.database_bytes()? };
-        Ok(Progress::Compacted)
+        self.writer.lock().last_compaction =
+            CompactionResult { live_bytes, disk_bytes: self.database_bytes()? };
+        Ok(MaintenanceProgress::Compacted)
     }
 
     /// Replaces the current database with the completed copy, and returns the old database.
-    fn swap(&self, target: Database) -> Result<Database, StoreError> {
+    fn swap_database(&self, target: Database) -> Result<Database, StoreError> {
         target.sync()?;
-        let mut current = self.current.write();
+        let mut current = self.database.write();
         // If this fails, it is unknown which database a restart will open, so the whole store is marked as
         // failed.
-        self.fail(self.directory.promote_next())?;
+        self.poison_on_error(self.directory.promote_next_database())?;
         Ok(std::mem::replace(&mut *current, target))
     }
 }
 
 /// The entries that one maintenance step reads from the database.
-struct Step {
+struct ScanPage {
     entries: Vec<(sled::IVec, sled::IVec)>,
     bytes: u64,
-    reached: Point,
+    cursor: ScanCursor,
 }
 
-impl Step {
+impl ScanPage {
     fn read(database: &Database, from: Vec<u8>, bytes_max: u64) -> Result<Self, StoreError> {
-        let mut step = Self { entries: Vec::new(), bytes: 0, reached: Point::End };
-        for entry in database.range(from, KEYS_END.to_vec()) {
+        let mut step = Self { entries: Vec::new(), bytes: 0, cursor: ScanCursor::End };
+        for entry in database.range(from, KEY_UPPER_BOUND.to_vec()) {
             let (key, value) = entry?;
             step.bytes += entry_bytes(&key, value.len());
             let last = key.to_vec();
             step.entries.push((key, value));
             if step.bytes >= bytes_max {
-                step.reached = Point::Through(last);
+                step.cursor = ScanCursor::Through(last);
                 break;
             }
         }
         Ok(step)
+    }
+}
+
+#[deprecated(note = "renamed to `MaintenanceProgress`")]
+#[doc(hidden)]
+pub type Progress = MaintenanceProgress;
+
+impl SledStore {
+    #[deprecated(note = "renamed to `run_maintenance_step`")]
+    #[doc(hidden)]
+    pub fn upkeep(&self) -> Result<MaintenanceProgress, StoreError> {
+        self.run_maintenance_step()
+    }
+
+    #[deprecated(note = "renamed to `start_maintenance`")]
+    #[doc(hidden)]
+    pub fn start_upkeep(self: &Arc<Self>, environment: &Environment) {
+        self.start_maintenance(environment)
     }
 }

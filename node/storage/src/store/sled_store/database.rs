@@ -8,7 +8,7 @@ use std::thread;
 use std::time::Duration;
 
 use super::super::StoreError;
-use super::super::files::io;
+use super::super::files::io_error;
 
 /// The size of a sled segment, in bytes.
 ///
@@ -27,13 +27,13 @@ const OPEN_RETRY_MS: u64 = 25;
 /// holding its segment lock (`SegmentAccountant::bump_tip`). That truncation is queued behind the writes in a
 /// pool of seven threads, and each write ends by taking the same lock. A batch queues two writes plus one per
 /// segment that it fills, so this limit leaves threads free for the truncation.
-const UNWRITTEN_BATCHES_MAX: u64 = 2;
+const UNFLUSHED_BATCHES_MAX: u64 = 2;
 
 /// An open sled database, with a separate handle for syncing its data file.
 pub(super) struct Database {
     db: sled::Db,
-    file: File,
-    batches: AtomicU64,
+    data_file: File,
+    batch_count: AtomicU64,
 }
 
 impl Database {
@@ -45,11 +45,11 @@ impl Database {
             .mode(sled::Mode::LowSpace)
             .segment_size(SEGMENT_BYTES)
             .flush_every_ms(None);
-        let db = open_patiently(&config)?;
-        let file = File::open(path.join("db")).map_err(io("opening the database file"))?;
-        let database = Self { db, file, batches: AtomicU64::new(0) };
+        let db = open_with_retries(&config)?;
+        let data_file = File::open(path.join("db")).map_err(io_error("opening the database file"))?;
+        let database = Self { db, data_file, batch_count: AtomicU64::new(0) };
         database.sync()?;
-        sync_directory(path)?;
+        sync_database_files(path)?;
         Ok(database)
     }
 
@@ -79,7 +79,7 @@ impl Database {
             }
         }
         self.db.apply_batch(batch).map_err(sled_error("writing"))?;
-        if (self.batches.fetch_add(1, Ordering::Relaxed) + 1).is_multiple_of(UNWRITTEN_BATCHES_MAX) {
+        if (self.batch_count.fetch_add(1, Ordering::Relaxed) + 1).is_multiple_of(UNFLUSHED_BATCHES_MAX) {
             self.db.flush().map_err(sled_error("writing"))?;
         }
         Ok(())
@@ -91,21 +91,21 @@ impl Database {
     /// file size nor the disk's write cache. `sync_data` flushes both.
     pub(super) fn sync(&self) -> Result<(), StoreError> {
         self.db.flush().map_err(sled_error("flushing"))?;
-        self.file.sync_data().map_err(io("syncing"))
+        self.data_file.sync_data().map_err(io_error("syncing"))
     }
 }
 
 /// Syncs a database's files and directories. sled itself syncs neither its configuration file nor its
 /// directories.
-fn sync_directory(path: &Path) -> Result<(), StoreError> {
+fn sync_database_files(path: &Path) -> Result<(), StoreError> {
     for name in ["conf", "db", "blobs", ".", ".."] {
-        let file = File::open(path.join(name)).map_err(io("opening a database file"))?;
-        file.sync_all().map_err(io("syncing a database file"))?;
+        let file = File::open(path.join(name)).map_err(io_error("opening a database file"))?;
+        file.sync_all().map_err(io_error("syncing a database file"))?;
     }
     Ok(())
 }
 
-fn open_patiently(config: &sled::Config) -> Result<sled::Db, StoreError> {
+fn open_with_retries(config: &sled::Config) -> Result<sled::Db, StoreError> {
     let mut attempts = 1;
     loop {
         match config.open() {
@@ -119,13 +119,14 @@ fn open_patiently(config: &sled::Config) -> Result<sled::Db, StoreError> {
     }
 }
 
-fn sled_error(doing: &'static str) -> impl Fn(sled::Error) -> StoreError {
+fn sled_error(operation: &'static str) -> impl Fn(sled::Error) -> StoreError {
     move |error| match error {
-        sled::Error::Io(error) => io(doing)(error),
+        sled::Error::Io(error) => io_error(operation)(error),
         sled::Error::Unsupported(detail) => StoreError::Unusable { detail },
-        error => {
-            StoreError::Corrupt { place: format!("the database while {doing}"), detail: error.to_string() }
-        }
+        error => StoreError::Corrupt {
+            place: format!("the database while {operation}"),
+            detail: error.to_string(),
+        },
     }
 }
 
@@ -138,7 +139,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let database = Database::open(directory.path(), 8 << 20).unwrap();
         for value in [Some(&[1; 10][..]), Some(&[2; 15_000]), None] {
-            for number in 0..10 * UNWRITTEN_BATCHES_MAX {
+            for number in 0..10 * UNFLUSHED_BATCHES_MAX {
                 database.apply([(&number.to_be_bytes()[..], value)]).unwrap();
             }
             assert_eq!(database.db.flush().unwrap(), 0, "bytes were left to write");

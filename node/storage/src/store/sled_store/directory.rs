@@ -25,22 +25,22 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use super::super::StoreError;
-use super::super::files::{io, sync_directory};
-use super::large_batch::Form;
+use super::super::files::{io_error, sync_directory};
+use super::large_batch::JournalFormat;
 
 /// The supported format lines of the `CURRENT` file, newest last. Their numbers correspond to
 /// [`keys::FORMAT_VERSION`]. Format 2 did not change the directory layout.
 ///
 /// [`keys::FORMAT_VERSION`]: crate::store::keys::FORMAT_VERSION
-const FORMATS: [&str; 2] = [LOG_IN_DATABASE, "sojourn store format 3"];
-const LOG_IN_DATABASE: &str = "sojourn store format 1";
-const LOCK: &str = "LOCK";
-const CURRENT: &str = "CURRENT";
-const CURRENT_NEXT: &str = "CURRENT.next";
-const SYNCED: &str = "SYNCED";
-const SYNCED_NEXT: &str = "SYNCED.next";
+const SUPPORTED_FORMATS: [&str; 2] = [FORMAT_WITH_LOG_IN_DATABASE, "sojourn store format 3"];
+const FORMAT_WITH_LOG_IN_DATABASE: &str = "sojourn store format 1";
+const LOCK_FILE: &str = "LOCK";
+const CURRENT_FILE: &str = "CURRENT";
+const CURRENT_TEMP_FILE: &str = "CURRENT.next";
+const SYNCED_FILE: &str = "SYNCED";
+const SYNCED_TEMP_FILE: &str = "SYNCED.next";
 const DATABASE_PREFIX: &str = "db-";
-const LOG: &str = "log";
+const LOG_DIRECTORY: &str = "log";
 
 /// The maximum number of retries for the directory lock. A process that has just exited, or a child that it
 /// was starting, may briefly still hold the lock.
@@ -48,59 +48,59 @@ const LOCK_RETRIES_MAX: u32 = 20;
 const LOCK_RETRY_MS: u64 = 25;
 
 /// A data directory that this process has locked.
-pub(super) struct Directory {
+pub(super) struct DataDirectory {
     path: PathBuf,
-    current: Mutex<u32>,
+    current_database_number: Mutex<u32>,
     /// Whether the log was stored in the database, as in earlier releases, when the directory was opened.
     has_log_in_database: bool,
     /// The highest batch number that this process has written to the `SYNCED` file.
-    noted: Mutex<u64>,
+    recorded_batch_number: Mutex<u64>,
     // This file is kept open to hold the lock. The operating system releases the lock when the process exits,
     // even after a crash.
     _lock: File,
 }
 
-impl Directory {
+impl DataDirectory {
     /// Locks the directory, and initializes it if it is empty or missing.
     pub(super) fn open(path: &Path) -> Result<Self, StoreError> {
-        fs::create_dir_all(path).map_err(io("creating the data directory"))?;
-        check_not_foreign(path)?;
-        let lock = lock(path)?;
-        let (format, current) = match read_current(path)? {
+        fs::create_dir_all(path).map_err(io_error("creating the data directory"))?;
+        check_no_unrelated_files(path)?;
+        let lock = acquire_directory_lock(path)?;
+        let (format, current) = match read_current_file(path)? {
             Some(found) => found,
             None => {
-                write_current(path, 1)?;
+                write_current_file(path, 1)?;
                 ("", 1)
             }
         };
         let directory = Self {
             path: path.to_owned(),
-            current: Mutex::new(current),
-            has_log_in_database: format == LOG_IN_DATABASE,
-            noted: Mutex::new(0),
+            current_database_number: Mutex::new(current),
+            has_log_in_database: format == FORMAT_WITH_LOG_IN_DATABASE,
+            recorded_batch_number: Mutex::new(0),
             _lock: lock,
         };
         // Only the first database is named in `CURRENT` before it is created. Any other must already exist.
-        if current != 1 && !directory.current().join("db").exists() {
-            let detail = format!("the database named in {CURRENT} is missing from {}", path.display());
+        if current != 1 && !directory.current_database_path().join("db").exists() {
+            let detail = format!("the database named in {CURRENT_FILE} is missing from {}", path.display());
             return Err(StoreError::Unusable { detail });
         }
         Ok(directory)
     }
 
     /// Returns the path of the current database.
-    pub(super) fn current(&self) -> PathBuf {
-        self.database(*self.current.lock())
+    pub(super) fn current_database_path(&self) -> PathBuf {
+        self.database_path(*self.current_database_number.lock())
     }
 
     /// Returns the path of the directory that contains the log files.
-    pub(super) fn log(&self) -> PathBuf {
-        self.path.join(LOG)
+    pub(super) fn log_path(&self) -> PathBuf {
+        self.path.join(LOG_DIRECTORY)
     }
 
     /// Returns the path of the journal file for large batches in the given format.
-    pub(super) fn large_batch(&self, form: Form) -> PathBuf {
-        self.path.join(form.file)
+    pub(super) fn journal_path(&self, format: JournalFormat) -> PathBuf {
+        self.path.join(format.file_name)
     }
 
     /// Returns whether the log had to be migrated out of the database when the directory was opened.
@@ -110,45 +110,48 @@ impl Directory {
 
     /// Records that the log was migrated. From now on the log files are authoritative, and earlier releases
     /// reject the directory.
-    pub(super) fn log_taken_over(&self) -> Result<(), StoreError> {
-        write_current(&self.path, *self.current.lock())
+    pub(super) fn mark_log_migrated(&self) -> Result<(), StoreError> {
+        write_current_file(&self.path, *self.current_database_number.lock())
     }
 
     /// Returns the path for the next database, after deleting any leftover data at that path.
-    pub(super) fn prepare_next(&self) -> Result<PathBuf, StoreError> {
-        let next = self.database(self.current.lock().saturating_add(1));
+    pub(super) fn prepare_next_database(&self) -> Result<PathBuf, StoreError> {
+        let next = self.database_path(self.current_database_number.lock().saturating_add(1));
         remove_directory(&next)?;
         Ok(next)
     }
 
     /// Makes the next database the current one. The change is durable when this returns.
-    pub(super) fn promote_next(&self) -> Result<(), StoreError> {
-        let mut current = self.current.lock();
+    pub(super) fn promote_next_database(&self) -> Result<(), StoreError> {
+        let mut current = self.current_database_number.lock();
         let next = current.saturating_add(1);
-        write_current(&self.path, next)?;
+        write_current_file(&self.path, next)?;
         *current = next;
         Ok(())
     }
 
     /// Records in the `SYNCED` file that all batches up to `batch_number` are synced.
-    pub(super) fn note_synced(&self, batch_number: u64) -> Result<(), StoreError> {
-        let mut noted = self.noted.lock();
-        if batch_number > *noted {
+    pub(super) fn record_synced_batch(&self, batch_number: u64) -> Result<(), StoreError> {
+        let mut recorded = self.recorded_batch_number.lock();
+        if batch_number > *recorded {
             let text = format!("{batch_number}\n");
-            replace(&self.path, SYNCED, SYNCED_NEXT, &text)
-                .map_err(io("saving the last synced batch number"))?;
-            *noted = batch_number;
+            replace_file_atomically(&self.path, SYNCED_FILE, SYNCED_TEMP_FILE, &text)
+                .map_err(io_error("saving the last synced batch number"))?;
+            *recorded = batch_number;
         }
         Ok(())
     }
 
     /// Returns an error if the database, whose last batch is `batch_number`, lacks batches that were synced.
-    pub(super) fn check_synced(&self, batch_number: u64) -> Result<(), StoreError> {
-        let corrupt = |detail| StoreError::Corrupt { place: self.current().display().to_string(), detail };
-        let text = match fs::read_to_string(self.path.join(SYNCED)) {
+    pub(super) fn check_not_rolled_back(&self, batch_number: u64) -> Result<(), StoreError> {
+        let corrupt = |detail| StoreError::Corrupt {
+            place: self.current_database_path().display().to_string(),
+            detail,
+        };
+        let text = match fs::read_to_string(self.path.join(SYNCED_FILE)) {
             Ok(text) => text,
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
-            Err(error) => return Err(io("reading the last synced batch number")(error)),
+            Err(error) => return Err(io_error("reading the last synced batch number")(error)),
         };
         match text.trim().parse::<u64>() {
             Ok(synced) if synced <= batch_number => Ok(()),
@@ -156,15 +159,15 @@ impl Directory {
                 "it ends at batch {batch_number}, but batch {synced} was synced, so its most recent data is \
                  corrupt"
             ))),
-            Err(_) => Err(corrupt(format!("the file {SYNCED} does not contain a number"))),
+            Err(_) => Err(corrupt(format!("the file {SYNCED_FILE} does not contain a number"))),
         }
     }
 
     /// Removes all databases except the current one.
-    pub(super) fn remove_leftovers(&self) -> Result<(), StoreError> {
-        let current = self.current();
-        for entry in fs::read_dir(&self.path).map_err(io("listing the data directory"))? {
-            let entry = entry.map_err(io("listing the data directory"))?;
+    pub(super) fn remove_stale_databases(&self) -> Result<(), StoreError> {
+        let current = self.current_database_path();
+        for entry in fs::read_dir(&self.path).map_err(io_error("listing the data directory"))? {
+            let entry = entry.map_err(io_error("listing the data directory"))?;
             let is_database = entry.file_name().to_string_lossy().starts_with(DATABASE_PREFIX);
             if is_database && entry.path() != current {
                 remove_directory(&entry.path())?;
@@ -175,22 +178,22 @@ impl Directory {
 
     /// Returns the available space on the file system, in bytes.
     pub(super) fn free_bytes(&self) -> Result<u64, StoreError> {
-        fs4::available_space(&self.path).map_err(io("checking free disk space"))
+        fs4::available_space(&self.path).map_err(io_error("checking free disk space"))
     }
 
     /// Returns the total size of all files in the directory, in bytes.
-    pub(super) fn bytes(&self) -> Result<u64, StoreError> {
-        directory_bytes(&self.path).map_err(io("measuring the data directory"))
+    pub(super) fn total_bytes(&self) -> Result<u64, StoreError> {
+        directory_bytes(&self.path).map_err(io_error("measuring the data directory"))
     }
 
-    fn database(&self, number: u32) -> PathBuf {
+    fn database_path(&self, number: u32) -> PathBuf {
         self.path.join(format!("{DATABASE_PREFIX}{number:08}"))
     }
 }
 
-fn lock(path: &Path) -> Result<File, StoreError> {
-    let file = File::options().create(true).truncate(false).write(true).open(path.join(LOCK));
-    let file = file.map_err(io("opening the lock file"))?;
+fn acquire_directory_lock(path: &Path) -> Result<File, StoreError> {
+    let file = File::options().create(true).truncate(false).write(true).open(path.join(LOCK_FILE));
+    let file = file.map_err(io_error("opening the lock file"))?;
     let mut locked = file.try_lock();
     for _ in 0..LOCK_RETRIES_MAX {
         let Err(TryLockError::WouldBlock) = locked else { break };
@@ -205,20 +208,20 @@ fn lock(path: &Path) -> Result<File, StoreError> {
                 path.display()
             ),
         }),
-        Err(TryLockError::Error(error)) => Err(io("locking the data directory")(error)),
+        Err(TryLockError::Error(error)) => Err(io_error("locking the data directory")(error)),
     }
 }
 
 /// Rejects a directory that has no `CURRENT` file but contains other files, which could be unrelated data.
-fn check_not_foreign(path: &Path) -> Result<(), StoreError> {
-    if path.join(CURRENT).exists() {
+fn check_no_unrelated_files(path: &Path) -> Result<(), StoreError> {
+    if path.join(CURRENT_FILE).exists() {
         return Ok(());
     }
-    for entry in fs::read_dir(path).map_err(io("listing the data directory"))? {
-        let name = entry.map_err(io("listing the data directory"))?.file_name();
-        if name != LOCK && name != CURRENT_NEXT {
+    for entry in fs::read_dir(path).map_err(io_error("listing the data directory"))? {
+        let name = entry.map_err(io_error("listing the data directory"))?.file_name();
+        if name != LOCK_FILE && name != CURRENT_TEMP_FILE {
             let detail = format!(
-                "{} contains {name:?} but no {CURRENT} file, so it is not a Sojourn data directory; use an \
+                "{} contains {name:?} but no {CURRENT_FILE} file, so it is not a Sojourn data directory; use an \
                  existing data directory or an empty directory",
                 path.display()
             );
@@ -228,47 +231,48 @@ fn check_not_foreign(path: &Path) -> Result<(), StoreError> {
     Ok(())
 }
 
-fn read_current(path: &Path) -> Result<Option<(&'static str, u32)>, StoreError> {
-    let text = match fs::read_to_string(path.join(CURRENT)) {
+fn read_current_file(path: &Path) -> Result<Option<(&'static str, u32)>, StoreError> {
+    let text = match fs::read_to_string(path.join(CURRENT_FILE)) {
         Ok(text) => text,
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(io("reading the name of the current database")(error)),
+        Err(error) => return Err(io_error("reading the name of the current database")(error)),
     };
     let mut lines = text.lines();
-    let named = lines.next().unwrap_or_default();
-    let Some(format) = FORMATS.into_iter().find(|format| *format == named) else {
+    let format_line = lines.next().unwrap_or_default();
+    let Some(format) = SUPPORTED_FORMATS.into_iter().find(|format| *format == format_line) else {
         let detail = format!(
-            "{} specifies the unsupported format {named:?}; supported formats: {FORMATS:?}",
-            path.join(CURRENT).display()
+            "{} specifies the unsupported format {format_line:?}; supported formats: {SUPPORTED_FORMATS:?}",
+            path.join(CURRENT_FILE).display()
         );
         return Err(StoreError::Unusable { detail });
     };
     let number = lines.next().and_then(|name| name.strip_prefix(DATABASE_PREFIX)?.parse().ok());
     number.map(|number| Some((format, number))).ok_or_else(|| StoreError::Corrupt {
-        place: path.join(CURRENT).display().to_string(),
+        place: path.join(CURRENT_FILE).display().to_string(),
         detail: "it does not name a database".to_owned(),
     })
 }
 
-fn write_current(path: &Path, number: u32) -> Result<(), StoreError> {
-    let [.., format] = FORMATS;
+fn write_current_file(path: &Path, number: u32) -> Result<(), StoreError> {
+    let [.., format] = SUPPORTED_FORMATS;
     let text = format!("{format}\n{DATABASE_PREFIX}{number:08}\n");
-    replace(path, CURRENT, CURRENT_NEXT, &text).map_err(io("saving the name of the current database"))
+    replace_file_atomically(path, CURRENT_FILE, CURRENT_TEMP_FILE, &text)
+        .map_err(io_error("saving the name of the current database"))
 }
 
 /// Replaces a file atomically and durably, by writing a temporary file and renaming it.
-fn replace(directory: &Path, name: &str, next_name: &str, text: &str) -> std::io::Result<()> {
-    let mut next = File::create(directory.join(next_name))?;
+fn replace_file_atomically(directory: &Path, name: &str, temp_name: &str, text: &str) -> std::io::Result<()> {
+    let mut next = File::create(directory.join(temp_name))?;
     next.write_all(text.as_bytes())?;
     next.sync_all()?;
-    fs::rename(directory.join(next_name), directory.join(name))?;
+    fs::rename(directory.join(temp_name), directory.join(name))?;
     sync_directory(directory)
 }
 
 /// Removes a directory and its contents. Does nothing if the directory does not exist.
 pub(super) fn remove_directory(path: &Path) -> Result<(), StoreError> {
     match fs::remove_dir_all(path) {
-        Err(error) if error.kind() != ErrorKind::NotFound => Err(io("removing an old database")(error)),
+        Err(error) if error.kind() != ErrorKind::NotFound => Err(io_error("removing an old database")(error)),
         _ => Ok(()),
     }
 }

@@ -15,74 +15,77 @@ use std::path::Path;
 
 use xxhash_rust::xxh3::{Xxh3, xxh3_128};
 
-use super::super::files::{io, sync_directory};
+use super::super::files::{io_error, sync_directory};
 use super::super::{Batch, Change, StoreError, Tree};
 
 /// The size above which a batch is applied in chunks, in bytes.
 ///
 /// sled's temporary allocations for a batch permanently fragment the heap between cached records. With 1.5 MB
 /// batches, that wastes a tenth of a node's memory.
-const LARGE_BYTES: usize = 512 << 10;
-const HASH_BYTES: usize = 16;
+const LARGE_BATCH_THRESHOLD_BYTES: usize = 512 << 10;
+const CHECKSUM_BYTES: usize = 16;
 
 /// A journal file name and the chunk size that goes with it.
 ///
 /// Recovery counts the chunks that were applied before a crash, possibly by another release. Each chunk size
 /// therefore has its own file name.
 #[derive(Clone, Copy)]
-pub(super) struct Form {
-    pub(super) file: &'static str,
-    piece_bytes: usize,
+pub(super) struct JournalFormat {
+    pub(super) file_name: &'static str,
+    chunk_bytes: usize,
 }
 
-pub(super) const CURRENT: Form = Form { file: "BATCH-5", piece_bytes: 64 << 10 };
+pub(super) const CURRENT_JOURNAL_FORMAT: JournalFormat =
+    JournalFormat { file_name: "BATCH-5", chunk_bytes: 64 << 10 };
 /// The journal format of releases before data format 5.
-pub(super) const BEFORE_FORMAT_5: Form = Form { file: "BATCH", piece_bytes: 1 << 20 };
+pub(super) const LEGACY_JOURNAL_FORMAT: JournalFormat =
+    JournalFormat { file_name: "BATCH", chunk_bytes: 1 << 20 };
 
 /// Returns whether `batch` is large enough to be applied in chunks.
 pub(super) fn is_large(batch: &Batch) -> bool {
-    batch.changes.iter().map(bytes).sum::<usize>() > LARGE_BYTES
+    batch.changes.iter().map(change_bytes).sum::<usize>() > LARGE_BATCH_THRESHOLD_BYTES
 }
 
-fn bytes((_, key, value): &Change) -> usize {
+fn change_bytes((_, key, value): &Change) -> usize {
     key.len() + value.as_ref().map_or(0, Vec::len)
 }
 
 /// Splits `batch` into chunks of about `format.chunk_bytes`, preserving the order of its changes.
-pub(super) fn pieces(batch: Batch, form: Form) -> impl Iterator<Item = Batch> {
+pub(super) fn split_into_chunks(batch: Batch, format: JournalFormat) -> impl Iterator<Item = Batch> {
     let mut changes = batch.changes.into_iter();
     std::iter::from_fn(move || {
-        let (mut piece, mut piece_bytes) = (Batch::default(), 0);
-        while piece_bytes < form.piece_bytes {
+        let mut chunk = Batch::default();
+        let mut chunk_bytes = 0;
+        while chunk_bytes < format.chunk_bytes {
             let Some(change) = changes.next() else { break };
-            piece_bytes += bytes(&change);
-            piece.changes.push(change);
+            chunk_bytes += change_bytes(&change);
+            chunk.changes.push(change);
         }
-        (!piece.changes.is_empty()).then_some(piece)
+        (!chunk.changes.is_empty()).then_some(chunk)
     })
 }
 
 /// Writes `batch` to a journal file and syncs it. The file must be kept until the whole batch is applied and
 /// synced.
-pub(super) fn keep(path: &Path, after: u64, batch: &Batch) -> Result<(), StoreError> {
-    write(path, after, batch).map_err(io("saving a large batch"))
+pub(super) fn save_journal(path: &Path, previous_batch_number: u64, batch: &Batch) -> Result<(), StoreError> {
+    write_journal_file(path, previous_batch_number, batch).map_err(io_error("saving a large batch"))
 }
 
-fn write(path: &Path, after: u64, batch: &Batch) -> std::io::Result<()> {
+fn write_journal_file(path: &Path, previous_batch_number: u64, batch: &Batch) -> std::io::Result<()> {
     let mut file = BufWriter::new(File::create(path)?);
     let mut hasher = Xxh3::new();
     let mut put = |bytes: &[u8]| {
         hasher.update(bytes);
         file.write_all(bytes)
     };
-    put(&after.to_be_bytes())?;
+    put(&previous_batch_number.to_be_bytes())?;
     for (tree, key, value) in &batch.changes {
         put(&[*tree as u8])?;
-        put(&length(key))?;
+        put(&length_prefix(key))?;
         put(key)?;
         put(&[u8::from(value.is_some())])?;
         let value = value.as_deref().unwrap_or_default();
-        put(&length(value))?;
+        put(&length_prefix(value))?;
         put(value)?;
     }
     let hash = hasher.digest128();
@@ -91,17 +94,17 @@ fn write(path: &Path, after: u64, batch: &Batch) -> std::io::Result<()> {
     path.parent().map_or(Ok(()), sync_directory)
 }
 
-fn length(bytes: &[u8]) -> [u8; 4] {
+fn length_prefix(bytes: &[u8]) -> [u8; 4] {
     u32::try_from(bytes.len()).unwrap_or(u32::MAX).to_be_bytes()
 }
 
 /// Reads a journaled batch and the number of the batch that preceded it. Returns `None` if the journal is
 /// missing or incomplete, in which case none of the batch was applied.
-pub(super) fn kept(path: &Path) -> Result<Option<(u64, Batch)>, StoreError> {
+pub(super) fn load_journal(path: &Path) -> Result<Option<(u64, Batch)>, StoreError> {
     match fs::read(path) {
-        Ok(file) => Ok(read(&file)),
+        Ok(file) => Ok(decode_journal(&file)),
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(io("reading a large batch")(error)),
+        Err(error) => Err(io_error("reading a large batch")(error)),
     }
 }
 
@@ -109,7 +112,7 @@ pub(super) fn kept(path: &Path) -> Result<Option<(u64, Batch)>, StoreError> {
 ///
 /// Even corruption then counts as a disk failure. Unlike with a single corrupt record, the node must stop
 /// writing until the next startup completes the batch.
-pub(super) fn interrupted(error: StoreError) -> StoreError {
+pub(super) fn into_disk_failure(error: StoreError) -> StoreError {
     match error {
         error @ StoreError::Io { .. } => error,
         error => StoreError::Io { doing: "applying a large batch", detail: error.to_string() },
@@ -117,40 +120,40 @@ pub(super) fn interrupted(error: StoreError) -> StoreError {
 }
 
 /// Removes the journal file once its batch is fully applied and synced.
-pub(super) fn forget(path: &Path) -> Result<(), StoreError> {
+pub(super) fn remove_journal(path: &Path) -> Result<(), StoreError> {
     match fs::remove_file(path) {
-        Err(error) if error.kind() != ErrorKind::NotFound => Err(io("removing a large batch")(error)),
+        Err(error) if error.kind() != ErrorKind::NotFound => Err(io_error("removing a large batch")(error)),
         _ => Ok(()),
     }
 }
 
-fn read(file: &[u8]) -> Option<(u64, Batch)> {
-    let (content, hash) = file.split_last_chunk::<HASH_BYTES>()?;
+fn decode_journal(file: &[u8]) -> Option<(u64, Batch)> {
+    let (content, hash) = file.split_last_chunk::<CHECKSUM_BYTES>()?;
     if xxh3_128(content).to_be_bytes() != *hash {
         return None;
     }
-    let (after, mut rest) = content.split_first_chunk()?;
+    let (previous_batch_number, mut rest) = content.split_first_chunk()?;
     let mut batch = Batch::default();
     while !rest.is_empty() {
-        let [tree] = take(&mut rest, 1)? else { return None };
+        let [tree] = read_bytes(&mut rest, 1)? else { return None };
         let tree = Tree::ALL.into_iter().find(|it| *it as u8 == *tree)?;
-        let key = take_counted(&mut rest)?.to_vec();
-        let has_value = take(&mut rest, 1)? == [1];
-        let value = take_counted(&mut rest)?;
+        let key = read_length_prefixed(&mut rest)?.to_vec();
+        let has_value = read_bytes(&mut rest, 1)? == [1];
+        let value = read_length_prefixed(&mut rest)?;
         batch.changes.push((tree, key, has_value.then(|| value.to_vec())));
     }
-    Some((u64::from_be_bytes(*after), batch))
+    Some((u64::from_be_bytes(*previous_batch_number), batch))
 }
 
-fn take<'f>(rest: &mut &'f [u8], bytes: usize) -> Option<&'f [u8]> {
+fn read_bytes<'f>(rest: &mut &'f [u8], bytes: usize) -> Option<&'f [u8]> {
     let (taken, left) = rest.split_at_checked(bytes)?;
     *rest = left;
     Some(taken)
 }
 
-fn take_counted<'f>(rest: &mut &'f [u8]) -> Option<&'f [u8]> {
-    let length = u32::from_be_bytes(take(rest, 4)?.try_into().ok()?);
-    take(rest, usize::try_from(length).ok()?)
+fn read_length_prefixed<'f>(rest: &mut &'f [u8]) -> Option<&'f [u8]> {
+    let length = u32::from_be_bytes(read_bytes(rest, 4)?.try_into().ok()?);
+    read_bytes(rest, usize::try_from(length).ok()?)
 }
 
 #[cfg(test)]
@@ -158,7 +161,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_batch_is_kept_whole_or_not_at_all() {
+    fn journal_loads_complete_batch_or_nothing() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("BATCH");
         let mut batch = Batch::default();
@@ -166,24 +169,24 @@ mod tests {
             batch.put(Tree::Records, number.to_be_bytes(), vec![number as u8; 1_000]);
         }
         batch.remove(Tree::Partitions, b"gone".as_slice());
-        assert!(is_large(&batch) && kept(&path).unwrap().is_none());
-        keep(&path, 17, &batch).unwrap();
-        let (after, read) = kept(&path).unwrap().unwrap();
+        assert!(is_large(&batch) && load_journal(&path).unwrap().is_none());
+        save_journal(&path, 17, &batch).unwrap();
+        let (after, read) = load_journal(&path).unwrap().unwrap();
         assert!(after == 17 && read.changes == batch.changes);
-        assert!(pieces(batch.clone(), CURRENT).all(|piece| !is_large(&piece)));
-        let pieces: Vec<Batch> = pieces(batch.clone(), BEFORE_FORMAT_5).collect();
+        assert!(split_into_chunks(batch.clone(), CURRENT_JOURNAL_FORMAT).all(|piece| !is_large(&piece)));
+        let pieces: Vec<Batch> = split_into_chunks(batch.clone(), LEGACY_JOURNAL_FORMAT).collect();
         assert_eq!(pieces.len(), 4);
         assert!(pieces.into_iter().flat_map(|piece| piece.changes).eq(batch.changes));
 
         let mut bytes = fs::read(&path).unwrap();
         for at in [0, 9, 2_000_000, bytes.len() - 1] {
             bytes[at] ^= 1;
-            assert!(super::read(&bytes).is_none(), "a damaged batch passes for whole");
+            assert!(super::decode_journal(&bytes).is_none(), "a damaged batch passes for whole");
             bytes[at] ^= 1;
-            assert!(super::read(&bytes[..at]).is_none(), "a part passes for the whole");
+            assert!(super::decode_journal(&bytes[..at]).is_none(), "a part passes for the whole");
         }
-        forget(&path).unwrap();
-        forget(&path).unwrap();
-        assert!(kept(&path).unwrap().is_none());
+        remove_journal(&path).unwrap();
+        remove_journal(&path).unwrap();
+        assert!(load_journal(&path).unwrap().is_none());
     }
 }

@@ -20,25 +20,25 @@ use super::super::{Batch, Entry, StoreError, Tree};
 use super::database::{Database, SEGMENT_BYTES};
 
 /// The maximum size of a value in one sled entry, in bytes.
-pub(super) const PIECE_BYTES: usize = SEGMENT_BYTES / 4 / 32;
-const WHOLE: u8 = 0;
-const IN_PIECES: u8 = 1;
-const PIECES_BIT: u8 = 0x80;
+pub(super) const CHUNK_BYTES: usize = SEGMENT_BYTES / 4 / 32;
+const INLINE_VALUE_TAG: u8 = 0;
+const CHUNKED_VALUE_TAG: u8 = 1;
+const CHUNK_KEY_FLAG: u8 = 0x80;
 /// An upper bound that sorts after every sled key.
-pub(super) const KEYS_END: [u8; 1] = [0xff];
+pub(super) const KEY_UPPER_BOUND: [u8; 1] = [0xff];
 
 const BATCH_NUMBER_KEY: [u8; 1] = [0];
 
 /// A store batch, translated into changes to sled entries.
 #[derive(Default)]
-pub(super) struct Plan {
+pub(super) struct WritePlan {
     /// The change to each affected entry, by sled key.
-    pub(super) changes: BTreeMap<Vec<u8>, Change>,
+    pub(super) changes: BTreeMap<Vec<u8>, EntryChange>,
 }
 
 /// The change to one sled entry.
 #[derive(Default)]
-pub(super) struct Change {
+pub(super) struct EntryChange {
     /// The size of the entry's key and value before the change in bytes, or 0 if the entry did not exist.
     pub(super) bytes_before: u64,
     /// The new value, or `None` to remove the entry.
@@ -46,33 +46,37 @@ pub(super) struct Change {
 }
 
 /// The header of a value that is split into chunks.
-struct Pieces {
-    count: u32,
-    bytes: u64,
-    hash: u128,
+struct ChunkedValueHeader {
+    chunk_count: u32,
+    value_len: u64,
+    checksum: u128,
 }
 
 /// Translates `batch` into changes to sled entries. This reads the entries that the batch replaces, so no
 /// other write may run until the plan is applied.
-pub(super) fn plan(database: &Database, batch: Batch, number: u64) -> Result<Plan, StoreError> {
-    let mut last_wins = BTreeMap::new();
+pub(super) fn plan_batch(
+    database: &Database,
+    batch: Batch,
+    batch_number: u64,
+) -> Result<WritePlan, StoreError> {
+    let mut final_values = BTreeMap::new();
     for (tree, key, value) in batch.changes {
-        last_wins.insert((tree, key), value);
+        final_values.insert((tree, key), value);
     }
-    let mut plan = Plan::default();
-    plan.put_number(number);
-    for ((tree, key), value) in last_wins {
+    let mut plan = WritePlan::default();
+    plan.put_batch_number(batch_number);
+    for ((tree, key), value) in final_values {
         // Remove the old value's chunks first, because the new value may have fewer chunks or none.
-        plan.remove_old(database, tree, &key)?;
+        plan.remove_old_value(database, tree, &key)?;
         if let Some(value) = value {
-            plan.put_new(tree, &key, value);
+            plan.put_new_value(tree, &key, value);
         }
     }
     Ok(plan)
 }
 
 /// Returns the number of the last applied batch, or 0 if there is none. Numbers start at 1.
-pub(super) fn batch_number(database: &Database) -> Result<u64, StoreError> {
+pub(super) fn read_batch_number(database: &Database) -> Result<u64, StoreError> {
     let Some(value) = database.get(&BATCH_NUMBER_KEY)? else { return Ok(0) };
     value.as_ref().try_into().map(u64::from_be_bytes).map_err(|_| StoreError::Corrupt {
         place: "the last batch number".to_owned(),
@@ -87,8 +91,8 @@ pub(super) fn get(
     tree: Tree,
     key: &[u8],
 ) -> Result<Option<Option<Vec<u8>>>, StoreError> {
-    match database.get(&head_key(tree, key))? {
-        Some(head) => Ok(value(database, tree, key, &head)?.map(Some)),
+    match database.get(&main_entry_key(tree, key))? {
+        Some(head) => Ok(assemble_value(database, tree, key, &head)?.map(Some)),
         None => Ok(Some(None)),
     }
 }
@@ -106,24 +110,24 @@ pub(super) fn scan(
     if from >= to {
         return Ok(Some(entries));
     }
-    for found in database.range(head_key(tree, from), head_key(tree, to)).take(items_max) {
+    for found in database.range(main_entry_key(tree, from), main_entry_key(tree, to)).take(items_max) {
         let (sled_key, head) = found?;
         let key = sled_key.get(1..).unwrap_or_default();
-        let Some(value) = value(database, tree, key, &head)? else { return Ok(None) };
+        let Some(value) = assemble_value(database, tree, key, &head)? else { return Ok(None) };
         entries.push((key.to_vec(), value));
     }
     Ok(Some(entries))
 }
 
 /// Returns up to `items_max` keys of `tree` with `from <= key < to`, in ascending order.
-pub(super) fn keys(
+pub(super) fn scan_keys(
     database: &Database,
     tree: Tree,
     from: &[u8],
     to: &[u8],
     items_max: usize,
 ) -> Result<Vec<Vec<u8>>, StoreError> {
-    let found = database.range(head_key(tree, from), head_key(tree, to)).take(items_max);
+    let found = database.range(main_entry_key(tree, from), main_entry_key(tree, to)).take(items_max);
     found.map(|entry| Ok(entry?.0.get(1..).unwrap_or_default().to_vec())).collect()
 }
 
@@ -134,65 +138,66 @@ pub(super) fn last_before(
     tree: Tree,
     to: &[u8],
 ) -> Result<Option<Option<Entry>>, StoreError> {
-    let Some(found) = database.range(head_key(tree, &[]), head_key(tree, to)).next_back() else {
+    let Some(found) = database.range(main_entry_key(tree, &[]), main_entry_key(tree, to)).next_back() else {
         return Ok(Some(None));
     };
     let (sled_key, head) = found?;
     let key = sled_key.get(1..).unwrap_or_default();
-    Ok(value(database, tree, key, &head)?.map(|value| Some((key.to_vec(), value))))
+    Ok(assemble_value(database, tree, key, &head)?.map(|value| Some((key.to_vec(), value))))
 }
 
 /// Creates the error for a value whose chunks are inconsistent even though no write is in progress.
-pub(super) fn torn(tree: Tree) -> StoreError {
-    corrupt(tree, "the chunks of a value are inconsistent")
+pub(super) fn inconsistent_chunks_error(tree: Tree) -> StoreError {
+    corruption_error(tree, "the chunks of a value are inconsistent")
 }
 
-impl Plan {
+impl WritePlan {
     /// Returns each sled key with its new value, or with `None` for a removal.
     pub(super) fn writes(&self) -> impl Iterator<Item = (&[u8], Option<&[u8]>)> {
         self.changes.iter().map(|(key, change)| (key.as_slice(), change.value.as_deref()))
     }
 
-    fn put_number(&mut self, number: u64) {
+    fn put_batch_number(&mut self, number: u64) {
         let value = number.to_be_bytes().to_vec();
         let bytes_before = if number > 1 { entry_bytes(&BATCH_NUMBER_KEY, value.len()) } else { 0 };
-        self.changes.insert(BATCH_NUMBER_KEY.to_vec(), Change { bytes_before, value: Some(value) });
+        self.changes.insert(BATCH_NUMBER_KEY.to_vec(), EntryChange { bytes_before, value: Some(value) });
     }
 
-    fn remove_old(&mut self, database: &Database, tree: Tree, key: &[u8]) -> Result<(), StoreError> {
-        let head_key = head_key(tree, key);
+    fn remove_old_value(&mut self, database: &Database, tree: Tree, key: &[u8]) -> Result<(), StoreError> {
+        let head_key = main_entry_key(tree, key);
         let Some(head) = database.get(&head_key)? else { return Ok(()) };
-        if let Some(pieces) = Pieces::decode(tree, &head)? {
-            for piece in 0..pieces.count {
-                let piece_key = piece_key(tree, key, piece);
-                let bytes_before = entry_bytes(&piece_key, pieces.piece_bytes(piece));
-                self.changes.insert(piece_key, Change { bytes_before, value: None });
+        if let Some(header) = ChunkedValueHeader::decode(tree, &head)? {
+            for chunk_index in 0..header.chunk_count {
+                let piece_key = chunk_key(tree, key, chunk_index);
+                let bytes_before = entry_bytes(&piece_key, header.chunk_len(chunk_index));
+                self.changes.insert(piece_key, EntryChange { bytes_before, value: None });
             }
         }
         let bytes_before = entry_bytes(&head_key, head.len());
-        self.changes.insert(head_key, Change { bytes_before, value: None });
+        self.changes.insert(head_key, EntryChange { bytes_before, value: None });
         Ok(())
     }
 
-    fn put_new(&mut self, tree: Tree, key: &[u8], mut value: Vec<u8>) {
-        let head_key = head_key(tree, key);
-        if value.len() < PIECE_BYTES {
-            value.insert(0, WHOLE);
+    fn put_new_value(&mut self, tree: Tree, key: &[u8], mut value: Vec<u8>) {
+        let head_key = main_entry_key(tree, key);
+        if value.len() < CHUNK_BYTES {
+            value.insert(0, INLINE_VALUE_TAG);
             self.changes.entry(head_key).or_default().value = Some(value);
             return;
         }
-        let mut count = 0;
-        for piece in value.chunks(PIECE_BYTES) {
-            let piece_key = piece_key(tree, key, count);
-            self.changes.entry(piece_key).or_default().value = Some(piece.to_vec());
-            count += 1;
+        let mut chunk_count = 0;
+        for chunk in value.chunks(CHUNK_BYTES) {
+            let piece_key = chunk_key(tree, key, chunk_count);
+            self.changes.entry(piece_key).or_default().value = Some(chunk.to_vec());
+            chunk_count += 1;
         }
-        let pieces = Pieces { count, bytes: value.len() as u64, hash: xxh3_128(&value) };
-        self.changes.entry(head_key).or_default().value = Some(pieces.encode());
+        let header =
+            ChunkedValueHeader { chunk_count, value_len: value.len() as u64, checksum: xxh3_128(&value) };
+        self.changes.entry(head_key).or_default().value = Some(header.encode());
     }
 }
 
-impl Change {
+impl EntryChange {
     /// Returns the size of the entry's key and value after the change in bytes, or 0 if the entry is removed.
     pub(super) fn bytes_after(&self, key: &[u8]) -> u64 {
         self.value.as_ref().map_or(0, |value| entry_bytes(key, value.len()))
@@ -204,63 +209,68 @@ pub(super) fn entry_bytes(key: &[u8], value_bytes: usize) -> u64 {
     (key.len() + value_bytes) as u64
 }
 
-impl Pieces {
+impl ChunkedValueHeader {
     fn encode(&self) -> Vec<u8> {
-        let mut head = vec![IN_PIECES];
-        head.extend_from_slice(&self.count.to_be_bytes());
-        head.extend_from_slice(&self.bytes.to_be_bytes());
-        head.extend_from_slice(&self.hash.to_be_bytes());
+        let mut head = vec![CHUNKED_VALUE_TAG];
+        head.extend_from_slice(&self.chunk_count.to_be_bytes());
+        head.extend_from_slice(&self.value_len.to_be_bytes());
+        head.extend_from_slice(&self.checksum.to_be_bytes());
         head
     }
 
     /// Decodes the header in a value's main entry. Returns `None` if the value is stored inline.
     fn decode(tree: Tree, head: &[u8]) -> Result<Option<Self>, StoreError> {
-        let unknown = || corrupt(tree, "unknown entry format");
+        let unknown = || corruption_error(tree, "unknown entry format");
         match head.split_first() {
-            Some((&WHOLE, _)) => Ok(None),
-            Some((&IN_PIECES, rest)) => {
+            Some((&INLINE_VALUE_TAG, _)) => Ok(None),
+            Some((&CHUNKED_VALUE_TAG, rest)) => {
                 let (count, rest) = rest.split_first_chunk().ok_or_else(unknown)?;
                 let (bytes, rest) = rest.split_first_chunk().ok_or_else(unknown)?;
                 let hash = rest.try_into().map_err(|_| unknown())?;
                 Ok(Some(Self {
-                    count: u32::from_be_bytes(*count),
-                    bytes: u64::from_be_bytes(*bytes),
-                    hash: u128::from_be_bytes(hash),
+                    chunk_count: u32::from_be_bytes(*count),
+                    value_len: u64::from_be_bytes(*bytes),
+                    checksum: u128::from_be_bytes(hash),
                 }))
             }
             _ => Err(unknown()),
         }
     }
 
-    fn piece_bytes(&self, piece: u32) -> usize {
-        let before = u64::from(piece) * PIECE_BYTES as u64;
-        self.bytes.saturating_sub(before).min(PIECE_BYTES as u64) as usize
+    fn chunk_len(&self, chunk_index: u32) -> usize {
+        let before = u64::from(chunk_index) * CHUNK_BYTES as u64;
+        self.value_len.saturating_sub(before).min(CHUNK_BYTES as u64) as usize
     }
 }
 
 /// Returns the value whose main entry is `head`, joining its chunks if it has any. Returns `None` if the
 /// chunks do not match the header.
-fn value(database: &Database, tree: Tree, key: &[u8], head: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
-    let Some(pieces) = Pieces::decode(tree, head)? else {
+fn assemble_value(
+    database: &Database,
+    tree: Tree,
+    key: &[u8],
+    head: &[u8],
+) -> Result<Option<Vec<u8>>, StoreError> {
+    let Some(header) = ChunkedValueHeader::decode(tree, head)? else {
         return Ok(Some(head.get(1..).unwrap_or_default().to_vec()));
     };
     let mut value = Vec::new();
-    for found in database.range(piece_key(tree, key, 0), piece_key(tree, key, pieces.count)) {
+    for found in database.range(chunk_key(tree, key, 0), chunk_key(tree, key, header.chunk_count)) {
         value.extend_from_slice(&found?.1);
     }
-    let fits = value.len() as u64 == pieces.bytes && xxh3_128(&value) == pieces.hash;
-    Ok(fits.then_some(value))
+    let matches_header = value.len() as u64 == header.value_len && xxh3_128(&value) == header.checksum;
+    Ok(matches_header.then_some(value))
 }
 
-fn head_key(tree: Tree, key: &[u8]) -> Vec<u8> {
+fn main_entry_key(tree: Tree, key: &[u8]) -> Vec<u8> {
     [&[tree as u8], key].concat()
 }
 
-fn piece_key(tree: Tree, key: &[u8], piece: u32) -> Vec<u8> {
+fn chunk_key(tree: Tree, key: &[u8], chunk_index: u32) -> Vec<u8> {
     let length = u32::try_from(key.len()).unwrap_or(u32::MAX);
-    [&[tree as u8 | PIECES_BIT], &length.to_be_bytes()[..], key, &piece.to_be_bytes()].concat()
+    [&[tree as u8 | CHUNK_KEY_FLAG], &length.to_be_bytes()[..], key, &chunk_index.to_be_bytes()].concat()
 }
 
-fn corrupt(tree: Tree, detail: &str) -> StoreError {
+fn corruption_error(tree: Tree, detail: &str) -> StoreError {
     StoreError::Corrupt { place: format!("the tree {tree:?}"), detail: detail.to_owned() }
 }

@@ -12,7 +12,7 @@ mod database;
 mod directory;
 mod large_batch;
 mod layout;
-mod old_log;
+mod log_migration;
 mod usage;
 
 #[cfg(test)]
@@ -24,20 +24,25 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::{Mutex, RwLock};
 
-use compaction::{Compacted, Copying};
-pub use compaction::{Progress, should_compact};
+use compaction::{ActiveCompaction, CompactionResult};
+pub use compaction::{MaintenanceProgress, should_compact};
+
+// Former names of the items above.
+#[allow(deprecated, reason = "released paths keep working")]
+#[doc(hidden)]
+pub use self::compaction::Progress;
 use database::Database;
-use directory::Directory;
-use layout::Plan;
-use usage::LiveBytes;
+use directory::DataDirectory;
+use layout::WritePlan;
+use usage::LiveByteCounter;
 
 use super::log_files::LogFiles;
 use super::{Batch, Entry, Store, StoreConfig, StoreError, Tree};
 
 /// The number of syncs after opening that each update the `SYNCED` file. After that, only one sync in
 /// `SYNC_MARKER_INTERVAL` updates it.
-const NOTED_SYNCS_FIRST: u64 = 8;
-const NOTED_SYNCS_EVERY: u64 = 256;
+const SYNC_MARKER_INITIAL_SYNCS: u64 = 8;
+const SYNC_MARKER_INTERVAL: u64 = 256;
 
 /// A persistent store in one data directory, based on sled.
 ///
@@ -47,27 +52,27 @@ const NOTED_SYNCS_EVERY: u64 = 256;
 pub struct SledStore {
     config: StoreConfig,
     // Lock order: `maintenance_lock`, `writer`, `database`.
-    upkeep: Mutex<()>,
-    writer: Mutex<Writer>,
-    current: RwLock<Database>,
-    failed: Mutex<Option<StoreError>>,
+    maintenance_lock: Mutex<()>,
+    writer: Mutex<WriterState>,
+    database: RwLock<Database>,
+    first_failure: Mutex<Option<StoreError>>,
     compactions: AtomicU64,
     /// The sequence number of the last batch that was applied to the database.
-    applied: AtomicU64,
-    syncs: AtomicU64,
+    last_batch_number: AtomicU64,
+    sync_count: AtomicU64,
     log: LogFiles,
     // This field is dropped last, so that the directory stays locked until the database is closed.
-    directory: Directory,
+    directory: DataDirectory,
 }
 
 /// The compaction state that every write must keep up to date. Its mutex also serializes writes.
 #[derive(Default)]
-struct Writer {
-    live: LiveBytes,
-    copying: Option<Copying>,
-    compacted: Compacted,
+struct WriterState {
+    live_bytes: LiveByteCounter,
+    active_compaction: Option<ActiveCompaction>,
+    last_compaction: CompactionResult,
     /// The size of the live data at the previous compaction check, in bytes.
-    checked_live_bytes: u64,
+    live_bytes_at_last_check: u64,
 }
 
 /// A store's disk usage and compaction statistics.
@@ -91,29 +96,29 @@ impl SledStore {
     /// something other than a store. Returns a `Corrupt` error if the database cannot be read.
     pub fn open(path: impl AsRef<Path>, config: StoreConfig) -> Result<Arc<Self>, StoreError> {
         config.validate()?;
-        let directory = Directory::open(path.as_ref())?;
-        let database = Database::open(&directory.current(), config.cache_bytes)?;
-        let batch_number = layout::batch_number(&database)?;
+        let directory = DataDirectory::open(path.as_ref())?;
+        let database = Database::open(&directory.current_database_path(), config.cache_bytes)?;
+        let batch_number = layout::read_batch_number(&database)?;
         // Check before deleting anything, so that a database that sled has rolled back is rejected with its
         // directory intact.
-        directory.check_synced(batch_number)?;
-        directory.remove_leftovers()?;
-        let log = old_log::open_log(&directory, &database)?;
+        directory.check_not_rolled_back(batch_number)?;
+        directory.remove_stale_databases()?;
+        let log = log_migration::open_log(&directory, &database)?;
         let store = Arc::new(Self {
             config,
-            upkeep: Mutex::new(()),
+            maintenance_lock: Mutex::new(()),
             writer: Mutex::default(),
-            current: RwLock::new(database),
-            failed: Mutex::new(None),
+            database: RwLock::new(database),
+            first_failure: Mutex::new(None),
             compactions: AtomicU64::new(0),
-            applied: AtomicU64::new(batch_number),
-            syncs: AtomicU64::new(0),
+            last_batch_number: AtomicU64::new(batch_number),
+            sync_count: AtomicU64::new(0),
             log,
             directory,
         });
-        store.complete_large_batch(large_batch::BEFORE_FORMAT_5)?;
-        store.complete_large_batch(large_batch::CURRENT)?;
-        store.remove_old_log()?;
+        store.recover_large_batch(large_batch::LEGACY_JOURNAL_FORMAT)?;
+        store.recover_large_batch(large_batch::CURRENT_JOURNAL_FORMAT)?;
+        store.remove_migrated_blocks()?;
         Ok(store)
     }
 
@@ -123,79 +128,88 @@ impl SledStore {
         let writer = self.writer.lock();
         Ok(StoreUsage {
             disk_bytes,
-            live_bytes: writer.live.total().map(|bytes| bytes + self.log.bytes()),
+            live_bytes: writer.live_bytes.total().map(|bytes| bytes + self.log.total_bytes()),
             compactions: self.compactions.load(Ordering::Relaxed),
-            compacting: writer.copying.is_some(),
+            compacting: writer.active_compaction.is_some(),
         })
     }
 
     /// Returns the disk space used by the database and by any copy that a compaction is creating, in bytes.
     /// It excludes the log.
     fn database_bytes(&self) -> Result<u64, StoreError> {
-        Ok(self.disk_bytes()?.saturating_sub(self.log.bytes()))
+        Ok(self.disk_bytes()?.saturating_sub(self.log.total_bytes()))
     }
 
     fn apply_to_database(&self, batch: Batch) -> Result<(), StoreError> {
         let mut writer = self.writer.lock();
         self.check_not_failed()?;
         if !large_batch::is_large(&batch) {
-            return self.apply_whole(&mut writer, batch);
+            return self.apply_as_one_batch(&mut writer, batch);
         }
-        let (after, form) = (self.applied.load(Ordering::Acquire), large_batch::CURRENT);
-        self.fail(large_batch::keep(&self.directory.large_batch(form), after, &batch))?;
-        self.apply_in_pieces(&mut writer, form, large_batch::pieces(batch, form))
+        let previous_batch_number = self.last_batch_number.load(Ordering::Acquire);
+        let format = large_batch::CURRENT_JOURNAL_FORMAT;
+        self.poison_on_error(large_batch::save_journal(
+            &self.directory.journal_path(format),
+            previous_batch_number,
+            &batch,
+        ))?;
+        self.apply_chunks(&mut writer, format, large_batch::split_into_chunks(batch, format))
     }
 
     /// Applies the chunks of a journaled large batch, syncs them, and then removes the journal file.
-    fn apply_in_pieces(
+    fn apply_chunks(
         &self,
-        writer: &mut Writer,
-        form: large_batch::Form,
-        mut pieces: impl Iterator<Item = Batch>,
+        writer: &mut WriterState,
+        format: large_batch::JournalFormat,
+        mut chunks: impl Iterator<Item = Batch>,
     ) -> Result<(), StoreError> {
-        let applied = pieces.try_for_each(|piece| self.apply_whole(writer, piece));
+        let applied = chunks.try_for_each(|piece| self.apply_as_one_batch(writer, piece));
         // Recovery uses the batch number to determine which chunks are missing. No other batch may therefore
         // follow a failed chunk, even if only a read failed.
-        self.fail(applied.map_err(large_batch::interrupted))?;
-        self.fail(self.current.read().sync())?;
-        self.fail(large_batch::forget(&self.directory.large_batch(form)))
+        self.poison_on_error(applied.map_err(large_batch::into_disk_failure))?;
+        self.poison_on_error(self.database.read().sync())?;
+        self.poison_on_error(large_batch::remove_journal(&self.directory.journal_path(format)))
     }
 
     /// Finishes applying a large batch that a crash interrupted, if there is one.
-    fn complete_large_batch(&self, form: large_batch::Form) -> Result<(), StoreError> {
-        let path = self.directory.large_batch(form);
+    fn recover_large_batch(&self, format: large_batch::JournalFormat) -> Result<(), StoreError> {
+        let path = self.directory.journal_path(format);
         let mut writer = self.writer.lock();
-        let missing = large_batch::kept(&path)?.and_then(|(after, batch)| {
+        let missing = large_batch::load_journal(&path)?.and_then(|(previous_batch_number, batch)| {
             // Each chunk has its own batch number, so the last number shows how many chunks were applied.
-            let applied = self.applied.load(Ordering::Acquire).checked_sub(after)?;
-            Some(large_batch::pieces(batch, form).skip(usize::try_from(applied).unwrap_or(usize::MAX)))
+            let applied =
+                self.last_batch_number.load(Ordering::Acquire).checked_sub(previous_batch_number)?;
+            Some(
+                large_batch::split_into_chunks(batch, format)
+                    .skip(usize::try_from(applied).unwrap_or(usize::MAX)),
+            )
         });
         match missing {
-            Some(pieces) => self.apply_in_pieces(&mut writer, form, pieces),
-            None => large_batch::forget(&path),
+            Some(pieces) => self.apply_chunks(&mut writer, format, pieces),
+            None => large_batch::remove_journal(&path),
         }
     }
 
-    fn apply_whole(&self, writer: &mut Writer, batch: Batch) -> Result<(), StoreError> {
-        let current = self.current.read();
-        let number = self.applied.load(Ordering::Acquire) + 1;
-        let plan = layout::plan(&current, batch, number)?;
-        writer.mirror(&plan);
-        self.fail(current.apply(plan.writes()))?;
-        self.applied.store(number, Ordering::Release);
-        writer.live.adjust(&plan);
+    fn apply_as_one_batch(&self, writer: &mut WriterState, batch: Batch) -> Result<(), StoreError> {
+        let current = self.database.read();
+        let number = self.last_batch_number.load(Ordering::Acquire) + 1;
+        let plan = layout::plan_batch(&current, batch, number)?;
+        writer.mirror_to_compaction(&plan);
+        self.poison_on_error(current.apply(plan.writes()))?;
+        self.last_batch_number.store(number, Ordering::Release);
+        writer.live_bytes.apply_plan(&plan);
         Ok(())
     }
 
     fn check_not_failed(&self) -> Result<(), StoreError> {
-        self.failed.lock().clone().map_or(Ok(()), Err)
+        self.first_failure.lock().clone().map_or(Ok(()), Err)
     }
 
     /// Returns `result` unchanged. If it is an error, also marks the store as failed, so that all later
     /// writes and syncs fail.
-    fn fail<T>(&self, result: Result<T, StoreError>) -> Result<T, StoreError> {
+    fn poison_on_error<T>(&self, result: Result<T, StoreError>) -> Result<T, StoreError> {
         if let Err(error) = &result {
-            self.failed.lock().get_or_insert_with(|| error.clone());
+            self.first_failure.lock().get_or_insert_with(|| error.clone());
         }
         result
     }
@@ -206,66 +220,68 @@ impl Store for SledStore {
         if tree == Tree::Log {
             return self.log.get(key);
         }
-        if let Some(found) = layout::get(&self.current.read(), tree, key)? {
+        if let Some(found) = layout::get(&self.database.read(), tree, key)? {
             return Ok(found);
         }
         // A concurrent write changed the chunks of a large value during the read. Retry while holding the
         // writer lock.
         let _writer = self.writer.lock();
-        layout::get(&self.current.read(), tree, key)?.ok_or_else(|| layout::torn(tree))
+        layout::get(&self.database.read(), tree, key)?.ok_or_else(|| layout::inconsistent_chunks_error(tree))
     }
 
     fn apply(&self, batch: Batch) -> Result<(), StoreError> {
-        if !batch.is_of_log()? {
+        if !batch.is_log_batch()? {
             return self.apply_to_database(batch);
         }
         self.check_not_failed()?;
-        self.fail(self.log.apply(batch))
+        self.poison_on_error(self.log.apply(batch))
     }
 
     fn scan(&self, tree: Tree, from: &[u8], to: &[u8], items_max: usize) -> Result<Vec<Entry>, StoreError> {
         if tree == Tree::Log {
             return self.log.scan(from, to, items_max);
         }
-        if let Some(found) = layout::scan(&self.current.read(), tree, from, to, items_max)? {
+        if let Some(found) = layout::scan(&self.database.read(), tree, from, to, items_max)? {
             return Ok(found);
         }
         let _writer = self.writer.lock();
-        layout::scan(&self.current.read(), tree, from, to, items_max)?.ok_or_else(|| layout::torn(tree))
+        layout::scan(&self.database.read(), tree, from, to, items_max)?
+            .ok_or_else(|| layout::inconsistent_chunks_error(tree))
     }
 
     fn last_before(&self, tree: Tree, to: &[u8]) -> Result<Option<Entry>, StoreError> {
         if tree == Tree::Log {
             return self.log.last_before(to);
         }
-        if let Some(found) = layout::last_before(&self.current.read(), tree, to)? {
+        if let Some(found) = layout::last_before(&self.database.read(), tree, to)? {
             return Ok(found);
         }
         let _writer = self.writer.lock();
-        layout::last_before(&self.current.read(), tree, to)?.ok_or_else(|| layout::torn(tree))
+        layout::last_before(&self.database.read(), tree, to)?
+            .ok_or_else(|| layout::inconsistent_chunks_error(tree))
     }
 
     fn sync(&self) -> Result<(), StoreError> {
         self.check_not_failed()?;
         // Read the batch number before syncing, because a batch that is applied concurrently may not be
         // covered by this sync.
-        let applied = self.applied.load(Ordering::Acquire);
-        self.fail(self.current.read().sync())?;
+        let applied = self.last_batch_number.load(Ordering::Acquire);
+        self.poison_on_error(self.database.read().sync())?;
         // The initial syncs cover what a node writes at startup, such as its incarnation.
-        let syncs = self.syncs.fetch_add(1, Ordering::Relaxed) + 1;
-        if syncs <= NOTED_SYNCS_FIRST || syncs.is_multiple_of(NOTED_SYNCS_EVERY) {
-            self.fail(self.directory.note_synced(applied))?;
+        let syncs = self.sync_count.fetch_add(1, Ordering::Relaxed) + 1;
+        if syncs <= SYNC_MARKER_INITIAL_SYNCS || syncs.is_multiple_of(SYNC_MARKER_INTERVAL) {
+            self.poison_on_error(self.directory.record_synced_batch(applied))?;
         }
         Ok(())
     }
 
     fn sync_log(&self) -> Result<(), StoreError> {
         self.check_not_failed()?;
-        self.fail(self.log.sync())
+        self.poison_on_error(self.log.sync())
     }
 
     fn disk_bytes(&self) -> Result<u64, StoreError> {
-        self.directory.bytes()
+        self.directory.total_bytes()
     }
 
     fn free_bytes(&self) -> Result<Option<u64>, StoreError> {
@@ -281,21 +297,23 @@ impl Drop for SledStore {
     fn drop(&mut self) {
         // sled flushes its remaining data when it is closed. Sync explicitly, so that the `SYNCED` file can
         // be updated too.
-        let noted = self.sync_log().and_then(|()| self.current.read().sync());
-        let noted = noted.and_then(|()| self.directory.note_synced(self.applied.load(Ordering::Acquire)));
-        if let Err(error) = noted {
+        let result = self.sync_log().and_then(|()| self.database.read().sync());
+        let result = result.and_then(|()| {
+            self.directory.record_synced_batch(self.last_batch_number.load(Ordering::Acquire))
+        });
+        if let Err(error) = result {
             sojourn_base::warn!(%error, "the store was not closed cleanly");
         }
     }
 }
 
-impl Writer {
+impl WriterState {
     /// Repeats a batch on the compaction's copy, if a compaction is in progress. The write does not depend on
     /// the copy, so a failure only aborts the compaction.
-    fn mirror(&mut self, plan: &Plan) {
-        if let Some(Err(error)) = self.copying.as_ref().map(|copying| copying.mirror(plan)) {
+    fn mirror_to_compaction(&mut self, plan: &WritePlan) {
+        if let Some(Err(error)) = self.active_compaction.as_ref().map(|copying| copying.mirror_batch(plan)) {
             sojourn_base::warn!(%error, "disk compaction aborted");
-            self.copying = None;
+            self.active_compaction = None;
         }
     }
 }

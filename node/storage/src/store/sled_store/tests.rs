@@ -12,16 +12,16 @@ fn config() -> StoreConfig {
     StoreConfig { compaction_bytes_min: 0, compaction_step_bytes: 8 << 10, ..StoreConfig::default() }
 }
 
-fn value(number: u32, version: u8) -> Vec<u8> {
+fn test_value(number: u32, version: u8) -> Vec<u8> {
     let length = if number.is_multiple_of(50) { 40_000 } else { 300 };
     vec![number as u8 ^ version; length]
 }
 
 fn put(store: &SledStore, model: &mut BTreeMap<Vec<u8>, Vec<u8>>, number: u32, version: u8) {
     let mut batch = Batch::default();
-    batch.put(Tree::Records, number.to_be_bytes(), value(number, version));
+    batch.put(Tree::Records, number.to_be_bytes(), test_value(number, version));
     store.apply(batch).unwrap();
-    model.insert(number.to_be_bytes().to_vec(), value(number, version));
+    model.insert(number.to_be_bytes().to_vec(), test_value(number, version));
 }
 
 fn remove(store: &SledStore, model: &mut BTreeMap<Vec<u8>, Vec<u8>>, number: u32) {
@@ -31,15 +31,15 @@ fn remove(store: &SledStore, model: &mut BTreeMap<Vec<u8>, Vec<u8>>, number: u32
     model.remove(&number.to_be_bytes()[..]);
 }
 
-fn assert_same(store: &SledStore, model: &BTreeMap<Vec<u8>, Vec<u8>>) {
+fn assert_matches_model(store: &SledStore, model: &BTreeMap<Vec<u8>, Vec<u8>>) {
     let found = store.scan(Tree::Records, b"", &[0xff; 5], usize::MAX).unwrap();
     assert_eq!(found.len(), model.len());
     assert!(found.into_iter().eq(model.clone()), "the data differs");
 }
 
 /// Returns the size of the live data by scanning the whole database.
-fn count_live(store: &SledStore) -> u64 {
-    let current = store.current.read();
+fn scan_live_bytes(store: &SledStore) -> u64 {
+    let current = store.database.read();
     current
         .range(vec![], vec![0xff])
         .map(|entry| entry.unwrap())
@@ -59,7 +59,7 @@ fn copy_directory(from: &Path, to: &Path) {
     }
 }
 
-fn filled(directory: &Path) -> (Arc<SledStore>, BTreeMap<Vec<u8>, Vec<u8>>) {
+fn open_populated_store(directory: &Path) -> (Arc<SledStore>, BTreeMap<Vec<u8>, Vec<u8>>) {
     let store = SledStore::open(directory, config()).unwrap();
     let mut model = BTreeMap::new();
     for number in 0..500 {
@@ -69,7 +69,7 @@ fn filled(directory: &Path) -> (Arc<SledStore>, BTreeMap<Vec<u8>, Vec<u8>>) {
 }
 
 #[test]
-fn one_directory_has_one_user() {
+fn rejects_second_open_of_same_directory() {
     let directory = tempfile::tempdir().unwrap();
     let store = SledStore::open(directory.path(), config()).unwrap();
     let error = SledStore::open(directory.path(), config()).err().unwrap();
@@ -79,7 +79,7 @@ fn one_directory_has_one_user() {
 }
 
 #[test]
-fn what_is_no_store_is_left_alone() {
+fn rejects_invalid_data_directories() {
     let directory = tempfile::tempdir().unwrap();
     fs::write(directory.path().join("letter.txt"), "dear").unwrap();
     let error = SledStore::open(directory.path(), config()).err().unwrap();
@@ -102,7 +102,7 @@ fn what_is_no_store_is_left_alone() {
 }
 
 #[test]
-fn large_values_leave_no_files_behind() {
+fn large_values_leave_no_blob_files_or_chunks() {
     let directory = tempfile::tempdir().unwrap();
     let store = SledStore::open(directory.path(), config()).unwrap();
     for number in 0..200_u32 {
@@ -112,19 +112,19 @@ fn large_values_leave_no_files_behind() {
         store.apply(batch).unwrap();
         assert_eq!(fs::read_dir(directory.path().join("db-00000001/blobs")).unwrap().count(), 0);
     }
-    let before = count_live(&store);
+    let before = scan_live_bytes(&store);
     let mut batch = Batch::default();
     for number in 0..200_u32 {
         batch.remove(Tree::Records, number.to_be_bytes());
     }
     store.apply(batch).unwrap();
-    assert!(before > 15_000_000 && count_live(&store) < 1_100_000, "pieces were left behind");
+    assert!(before > 15_000_000 && scan_live_bytes(&store) < 1_100_000, "pieces were left behind");
 }
 
 #[test]
-fn compaction_keeps_what_is_written_meanwhile_and_shrinks_the_disk() {
+fn compaction_keeps_interleaved_writes_and_reclaims_space() {
     let directory = tempfile::tempdir().unwrap();
-    let (store, mut model) = filled(directory.path());
+    let (store, mut model) = open_populated_store(directory.path());
     for version in 2..12 {
         for number in 0..500 {
             put(&store, &mut model, number, version);
@@ -137,10 +137,10 @@ fn compaction_keeps_what_is_written_meanwhile_and_shrinks_the_disk() {
     let before = store.usage().unwrap();
     let mut steps = 0_u32;
     loop {
-        match store.upkeep().unwrap() {
-            Progress::Working => {}
-            Progress::Compacted => break,
-            Progress::Idle => panic!("no compaction although {before:?}"),
+        match store.run_maintenance_step().unwrap() {
+            MaintenanceProgress::Working => {}
+            MaintenanceProgress::Compacted => break,
+            MaintenanceProgress::Idle => panic!("no compaction although {before:?}"),
         }
         // Write large and small values behind, at and ahead of the compaction's cursor.
         let number = steps * 37 % 600;
@@ -149,20 +149,20 @@ fn compaction_keeps_what_is_written_meanwhile_and_shrinks_the_disk() {
         steps += 1;
     }
     assert!(steps > 10, "one step for all tests nothing");
-    assert_same(&store, &model);
+    assert_matches_model(&store, &model);
     let after = store.usage().unwrap();
     assert!(after.disk_bytes < before.disk_bytes / 2, "{before:?} {after:?}");
     assert_eq!((after.compactions, after.compacting), (1, false));
-    assert_eq!(after.live_bytes.unwrap(), count_live(&store));
+    assert_eq!(after.live_bytes.unwrap(), scan_live_bytes(&store));
     drop(store);
     let store = SledStore::open(directory.path(), config()).unwrap();
-    assert_same(&store, &model);
+    assert_matches_model(&store, &model);
 }
 
 #[test]
-fn compaction_goes_on_under_concurrent_writers() {
+fn compaction_succeeds_with_concurrent_writers() {
     let directory = tempfile::tempdir().unwrap();
-    let (store, model) = filled(directory.path());
+    let (store, model) = open_populated_store(directory.path());
     let mut models: Vec<_> = (0..2).map(|_| BTreeMap::new()).collect();
     std::thread::scope(|scope| {
         let writers: Vec<_> = models
@@ -189,30 +189,30 @@ fn compaction_goes_on_under_concurrent_writers() {
     });
     let mut expected = model;
     models.into_iter().for_each(|model| expected.extend(model));
-    assert_same(&store, &expected);
+    assert_matches_model(&store, &expected);
     drop(store);
-    assert_same(&SledStore::open(directory.path(), config()).unwrap(), &expected);
+    assert_matches_model(&SledStore::open(directory.path(), config()).unwrap(), &expected);
 }
 
 #[test]
-fn a_crash_at_any_step_of_a_compaction_leaves_a_good_store() {
+fn store_recovers_from_crash_at_any_compaction_step() {
     let directory = tempfile::tempdir().unwrap();
-    let (store, model) = filled(directory.path());
+    let (store, model) = open_populated_store(directory.path());
     store.sync().unwrap();
     let check = |name: &str, alter: &dyn Fn(&Path)| {
         let crashed = tempfile::tempdir().unwrap();
         copy_directory(directory.path(), crashed.path());
         alter(crashed.path());
         let store = SledStore::open(crashed.path(), config()).unwrap();
-        assert_same(&store, &model);
+        assert_matches_model(&store, &model);
         let databases = fs::read_dir(crashed.path()).unwrap().map(|entry| entry.unwrap().file_name());
         let databases = databases.filter(|name| name.to_string_lossy().starts_with("db-")).count();
         assert_eq!(databases, 1, "left behind after {name}");
     };
     let mut before_the_swap = tempfile::tempdir().unwrap();
-    store.begin_copy(&mut store.writer.lock()).unwrap();
+    store.begin_compaction(&mut store.writer.lock()).unwrap();
     let mut step = 0;
-    while store.upkeep().unwrap() == Progress::Working {
+    while store.run_maintenance_step().unwrap() == MaintenanceProgress::Working {
         if step % 10 == 0 {
             check("a step", &|_| ());
         }
@@ -230,24 +230,24 @@ fn a_crash_at_any_step_of_a_compaction_leaves_a_good_store() {
 }
 
 #[test]
-fn live_bytes_are_counted_exactly_while_writing_goes_on() {
+fn live_byte_count_is_exact_despite_interleaved_writes() {
     let directory = tempfile::tempdir().unwrap();
-    let (store, mut model) = filled(directory.path());
+    let (store, mut model) = open_populated_store(directory.path());
     drop(store);
     let store = SledStore::open(directory.path(), config()).unwrap();
     assert_eq!(store.usage().unwrap().live_bytes, None);
     let mut number = 0;
     while store.usage().unwrap().live_bytes.is_none() {
-        assert_eq!(store.upkeep().unwrap(), Progress::Working);
+        assert_eq!(store.run_maintenance_step().unwrap(), MaintenanceProgress::Working);
         put(&store, &mut model, number * 17 % 700, 9);
         remove(&store, &mut model, number * 23 % 700);
         number += 1;
     }
-    assert_eq!(store.usage().unwrap().live_bytes.unwrap(), count_live(&store));
+    assert_eq!(store.usage().unwrap().live_bytes.unwrap(), scan_live_bytes(&store));
 }
 
 #[test]
-fn compaction_is_due_when_the_disk_holds_too_much() {
+fn should_compact_applies_all_thresholds() {
     let config =
         StoreConfig { compaction_bytes_min: 1_000, compaction_ratio_max: 2.0, ..StoreConfig::default() };
     assert!(should_compact(2_001, 1_000, 0, &config));
@@ -259,35 +259,40 @@ fn compaction_is_due_when_the_disk_holds_too_much() {
 }
 
 #[test]
-fn space_of_data_removed_during_or_after_a_compaction_comes_back_once_removals_end() {
+fn reclaims_space_once_deletions_stop() {
     for is_during in [true, false] {
         let directory = tempfile::tempdir().unwrap();
-        let (store, mut model) = filled(directory.path());
+        let (store, mut model) = open_populated_store(directory.path());
         let large = || (500..20_000).step_by(50);
         large().for_each(|number| put(&store, &mut model, number, 1));
-        let check = || std::iter::repeat_with(|| store.upkeep().unwrap()).find(|it| *it != Progress::Working);
+        let check = || {
+            std::iter::repeat_with(|| store.run_maintenance_step().unwrap())
+                .find(|it| *it != MaintenanceProgress::Working)
+        };
         check();
-        store.begin_copy(&mut store.writer.lock()).unwrap();
+        store.begin_compaction(&mut store.writer.lock()).unwrap();
         if is_during {
-            (0..800).for_each(|_| assert_eq!(store.upkeep().unwrap(), Progress::Working));
+            (0..800).for_each(|_| {
+                assert_eq!(store.run_maintenance_step().unwrap(), MaintenanceProgress::Working)
+            });
         } else {
-            assert_eq!(check(), Some(Progress::Compacted));
+            assert_eq!(check(), Some(MaintenanceProgress::Compacted));
         }
         large().for_each(|number| remove(&store, &mut model, number));
         if is_during {
-            assert_eq!(check(), Some(Progress::Compacted));
+            assert_eq!(check(), Some(MaintenanceProgress::Compacted));
         }
         let before = store.disk_bytes().unwrap();
-        assert_eq!(check(), Some(Progress::Idle), "more may be about to go");
-        assert_eq!(check(), Some(Progress::Compacted));
+        assert_eq!(check(), Some(MaintenanceProgress::Idle), "more may be about to go");
+        assert_eq!(check(), Some(MaintenanceProgress::Compacted));
         assert!(store.disk_bytes().unwrap() < before / 3);
-        assert_eq!(check(), Some(Progress::Idle), "the same data is not copied again");
-        assert_same(&store, &model);
+        assert_eq!(check(), Some(MaintenanceProgress::Idle), "the same data is not copied again");
+        assert_matches_model(&store, &model);
     }
 }
 
 #[tokio::test]
-async fn upkeep_runs_in_the_background_and_ends_with_the_store() {
+async fn background_maintenance_compacts_and_stops_on_drop() {
     let directory = tempfile::tempdir().unwrap();
     let config = StoreConfig { compaction_check_interval_ms: 100, ..config() };
     let store = SledStore::open(directory.path(), config).unwrap();
@@ -297,14 +302,14 @@ async fn upkeep_runs_in_the_background_and_ends_with_the_store() {
             put(&store, &mut model, number, version);
         }
     }
-    store.start_upkeep(&Environment::real());
+    store.start_maintenance(&Environment::real());
     let compacted = async {
         while store.usage().unwrap().compactions == 0 {
             tokio::task::yield_now().await;
         }
     };
     tokio::time::timeout(std::time::Duration::from_secs(20), compacted).await.unwrap();
-    assert_same(&store, &model);
+    assert_matches_model(&store, &model);
     let weak = Arc::downgrade(&store);
     drop(store);
     let closed = async {
@@ -316,9 +321,9 @@ async fn upkeep_runs_in_the_background_and_ends_with_the_store() {
 }
 
 #[test]
-fn a_flipped_bit_on_the_disk_never_goes_unnoticed() {
+fn bit_flip_on_disk_never_returns_wrong_data() {
     let directory = tempfile::tempdir().unwrap();
-    let (store, model) = filled(directory.path());
+    let (store, model) = open_populated_store(directory.path());
     drop(store);
     let bytes = fs::read(directory.path().join("db-00000001/db")).unwrap();
     let mut errors = 0;
@@ -341,7 +346,7 @@ fn a_flipped_bit_on_the_disk_never_goes_unnoticed() {
 }
 
 /// Creates a store in the format of earlier releases, with the log in the database.
-fn old_store(directory: &Path) {
+fn create_legacy_store(directory: &Path) {
     let store = SledStore::open(directory, config()).unwrap();
     let mut batch = Batch::default();
     for number in 1..=150_u64 {
@@ -354,13 +359,13 @@ fn old_store(directory: &Path) {
 }
 
 #[test]
-fn a_log_in_the_database_is_taken_over_whole_whenever_that_is_interrupted() {
+fn log_migration_completes_after_interruption() {
     let directory = tempfile::tempdir().unwrap();
-    old_store(directory.path());
+    create_legacy_store(directory.path());
     let blocks = |store: &SledStore| {
         let blocks = store.scan(Tree::Log, &[], &BlockKey::end(), usize::MAX).unwrap();
         assert!((1..=150_u64).map(|n| (BlockKey(n).encode(), vec![n as u8; 20_000])).eq(blocks));
-        let left = layout::keys(&store.current.read(), Tree::Log, &[], &BlockKey::end(), 9).unwrap();
+        let left = layout::scan_keys(&store.database.read(), Tree::Log, &[], &BlockKey::end(), 9).unwrap();
         assert!(left.is_empty(), "the database still has them");
     };
     let interrupted = tempfile::tempdir().unwrap();
@@ -386,7 +391,7 @@ fn a_log_in_the_database_is_taken_over_whole_whenever_that_is_interrupted() {
 }
 
 #[test]
-fn a_large_batch_that_was_interrupted_is_completed() {
+fn interrupted_large_batch_is_completed_on_open() {
     let directory = tempfile::tempdir().unwrap();
     let store = SledStore::open(directory.path(), config()).unwrap();
     let version = |version: u8| {
@@ -401,23 +406,23 @@ fn a_large_batch_that_was_interrupted_is_completed() {
         found.into_iter().map(|(_, value)| value[0]).collect::<std::collections::BTreeSet<_>>()
     };
     store.apply(version(1)).unwrap();
-    assert!(!directory.path().join(large_batch::CURRENT.file).exists());
-    let forms = [(large_batch::BEFORE_FORMAT_5, 4), (large_batch::CURRENT, 61)];
+    assert!(!directory.path().join(large_batch::CURRENT_JOURNAL_FORMAT.file_name).exists());
+    let forms = [(large_batch::LEGACY_JOURNAL_FORMAT, 4), (large_batch::CURRENT_JOURNAL_FORMAT, 61)];
     for ((form, pieces), applied) in
         forms.into_iter().flat_map(|it| [0, 1, 2, 3, it.1].map(|applied| (it, applied)))
     {
-        let after = store.applied.load(Ordering::Acquire);
-        large_batch::keep(&directory.path().join(form.file), after, &version(2)).unwrap();
-        for piece in large_batch::pieces(version(2), form).take(applied) {
-            store.apply_whole(&mut store.writer.lock(), piece).unwrap();
+        let after = store.last_batch_number.load(Ordering::Acquire);
+        large_batch::save_journal(&directory.path().join(form.file_name), after, &version(2)).unwrap();
+        for piece in large_batch::split_into_chunks(version(2), form).take(applied) {
+            store.apply_as_one_batch(&mut store.writer.lock(), piece).unwrap();
         }
         store.sync().unwrap();
         let crashed = tempfile::tempdir().unwrap();
         copy_directory(directory.path(), crashed.path());
         let opened = SledStore::open(crashed.path(), config()).unwrap();
         assert_eq!(versions(&opened), [2].into(), "{applied} pieces were applied");
-        assert!(!crashed.path().join(form.file).exists());
-        let number = opened.applied.load(Ordering::Acquire);
+        assert!(!crashed.path().join(form.file_name).exists());
+        let number = opened.last_batch_number.load(Ordering::Acquire);
         assert_eq!(
             number,
             after + pieces as u64,
@@ -429,17 +434,22 @@ fn a_large_batch_that_was_interrupted_is_completed() {
     let lost = tempfile::tempdir().unwrap();
     store.sync().unwrap();
     copy_directory(directory.path(), lost.path());
-    let after = store.applied.load(Ordering::Acquire) + 1;
-    large_batch::keep(&lost.path().join(large_batch::CURRENT.file), after, &version(2)).unwrap();
+    let after = store.last_batch_number.load(Ordering::Acquire) + 1;
+    large_batch::save_journal(
+        &lost.path().join(large_batch::CURRENT_JOURNAL_FORMAT.file_name),
+        after,
+        &version(2),
+    )
+    .unwrap();
     assert_eq!(versions(&SledStore::open(lost.path(), config()).unwrap()), [1].into());
     // A power loss undid the removal of an old journal file. That journal must not overwrite later writes.
-    large_batch::keep(&directory.path().join("BATCH"), 1, &version(2)).unwrap();
+    large_batch::save_journal(&directory.path().join("BATCH"), 1, &version(2)).unwrap();
     drop(store);
     assert_eq!(versions(&SledStore::open(directory.path(), config()).unwrap()), [1].into());
 }
 
 #[test]
-fn nothing_is_written_after_a_large_batch_that_failed_half_way() {
+fn rejects_writes_after_partly_applied_large_batch() {
     let directory = tempfile::tempdir().unwrap();
     let store = SledStore::open(directory.path(), config()).unwrap();
     let mut batch = Batch::default();
@@ -449,7 +459,7 @@ fn nothing_is_written_after_a_large_batch_that_failed_half_way() {
     // Corrupt an entry that the batch replaces, so that the batch fails partway through.
     let unreadable = [&[Tree::Records as u8][..], &2_500_u32.to_be_bytes()].concat();
     let damage = |store: &SledStore, value: Option<&[u8]>| {
-        store.current.read().apply([(unreadable.as_slice(), value)]).unwrap();
+        store.database.read().apply([(unreadable.as_slice(), value)]).unwrap();
     };
     damage(&store, Some(&[9]));
     let error = store.apply(batch.clone()).unwrap_err();

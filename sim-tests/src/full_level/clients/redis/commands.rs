@@ -4,13 +4,13 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 
-use crate::plan::redis::{Command, Family, Key};
+use crate::plan::redis::{Command, Key, KeyKind};
 
 /// The TTL of web sessions, in seconds. It exceeds the largest clock offset, so that no session expires.
 const SESSION_TTL_S: u64 = 7 * 24 * 3_600;
-const RELEASE: &str =
+const RELEASE_LOCK_SCRIPT: &str =
     "if redis.call('GET', KEYS[1]) == ARGV[1] then return redis.call('DEL', KEYS[1]) else return 0 end";
-const TRANSFER: &str =
+const TRANSFER_SCRIPT: &str =
     "return {redis.call('GETSET', KEYS[1], ARGV[1]), redis.call('GETSET', KEYS[2], ARGV[1])}";
 
 /// Derives a key in the format of express-session: `sess:` followed by 32 URL-safe characters.
@@ -20,45 +20,45 @@ pub(in crate::full_level::clients) fn express_key(label: &str) -> String {
     format!("sess:{}", URL_SAFE_NO_PAD.encode(bytes))
 }
 
-fn name(key: Key) -> String {
-    let home = key.home.map_or_else(|| "all".to_owned(), |region| region.to_string());
-    let label = format!("{:?}:{home}:{}", key.family, key.number);
-    match key.family {
-        Family::ExpressSession => express_key(&label),
-        Family::PhpSession => format!("PHPREDIS_SESSION:{:032x}", xxh3_128(label.as_bytes())),
+fn key_name(key: Key) -> String {
+    let home = key.home_region.map_or_else(|| "all".to_owned(), |region| region.to_string());
+    let label = format!("{:?}:{home}:{}", key.kind, key.number);
+    match key.kind {
+        KeyKind::ExpressSession => express_key(&label),
+        KeyKind::PhpSession => format!("PHPREDIS_SESSION:{:032x}", xxh3_128(label.as_bytes())),
         _ => label,
     }
 }
 
 /// Returns the command lines for request `id`. The reply to the last line is the request's reply.
-pub(super) fn lines(id: usize, key: Key, command: Command) -> Vec<String> {
-    let name = name(key);
+pub(super) fn command_lines(id: usize, key: Key, command: Command) -> Vec<String> {
+    let name = key_name(key);
     let pair = format!("{name}:a {name}:b");
     let ttl = |ttl_ms: Option<u64>| ttl_ms.map(|ms| format!(" PX {ms}")).unwrap_or_default();
     let transaction = |verb: &str| {
         let write = |side: &str| format!("{verb} {name}:{side} {id}");
         vec!["MULTI".to_owned(), write("a"), write("b"), "EXEC".to_owned()]
     };
-    let line = match (command, key.family) {
-        (Command::Read, Family::Hash) => format!("HGETALL {name}"),
-        (Command::Read, Family::Set) => format!("SMEMBERS {name}"),
-        (Command::Read, Family::Pair) => format!("MGET {pair}"),
+    let line = match (command, key.kind) {
+        (Command::Read, KeyKind::Hash) => format!("HGETALL {name}"),
+        (Command::Read, KeyKind::Set) => format!("SMEMBERS {name}"),
+        (Command::Read, KeyKind::Pair) => format!("MGET {pair}"),
         (Command::Read, _) => format!("GET {name}"),
-        (Command::Set(_), Family::ExpressSession | Family::PhpSession) => {
+        (Command::Set(_), KeyKind::ExpressSession | KeyKind::PhpSession) => {
             format!("SETEX {name} {SESSION_TTL_S} {id}")
         }
         (Command::Set(ttl_ms), _) => format!("SET {name} {id}{}", ttl(ttl_ms)),
         (Command::SetIfAbsent(ttl_ms), _) => format!("SET {name} {id} NX{}", ttl(ttl_ms)),
-        (Command::Swap, _) => format!("GETSET {name} {id}"),
-        (Command::Take, _) => format!("GETDEL {name}"),
+        (Command::GetSet, _) => format!("GETSET {name} {id}"),
+        (Command::GetDel, _) => format!("GETDEL {name}"),
         (Command::Delete, _) => format!("DEL {name}"),
-        (Command::Put(slot), Family::Set) => format!("SADD {name} {slot}"),
-        (Command::Put(slot), _) => format!("HSET {name} {slot} {id}"),
-        (Command::Remove(slot), Family::Set) => format!("SREM {name} {slot}"),
-        (Command::Remove(slot), _) => format!("HDEL {name} {slot}"),
+        (Command::PutSlot(slot), KeyKind::Set) => format!("SADD {name} {slot}"),
+        (Command::PutSlot(slot), _) => format!("HSET {name} {slot} {id}"),
+        (Command::RemoveSlot(slot), KeyKind::Set) => format!("SREM {name} {slot}"),
+        (Command::RemoveSlot(slot), _) => format!("HDEL {name} {slot}"),
         (Command::Increment, _) => format!("INCR {name}"),
-        (Command::Release(holder), _) => format!("EVAL \"{RELEASE}\" 1 {name} {holder}"),
-        (Command::TransferInScript, _) => format!("EVAL \"{TRANSFER}\" 2 {pair} {id}"),
+        (Command::ReleaseLock(holder), _) => format!("EVAL \"{RELEASE_LOCK_SCRIPT}\" 1 {name} {holder}"),
+        (Command::TransferInScript, _) => format!("EVAL \"{TRANSFER_SCRIPT}\" 2 {pair} {id}"),
         (Command::TransferInMulti, _) => return transaction("GETSET"),
         (Command::Commit(_), _) => return transaction("SET"),
         (Command::Watch, _) => return vec![format!("WATCH {pair}"), format!("MGET {pair}")],

@@ -13,7 +13,7 @@ use tokio_rustls::rustls::pki_types::ServerName;
 
 use crate::env::{SimNetwork, SimStream};
 use crate::full_level::certificates::CLUSTER_ID;
-use crate::full_level::clients::{Clients, host};
+use crate::full_level::clients::{ClientContext, client_host_name};
 use crate::full_level::config::{REDIS_PASSWORD, REDIS_PORT};
 use crate::full_level::node::SimNode;
 use crate::record::RedisReply;
@@ -22,13 +22,19 @@ use crate::record::RedisReply;
 const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// An authenticated Redis connection over TLS. It is unusable after an I/O error or a timeout.
-pub(in crate::full_level::clients) struct Connection(BufReader<TlsStream<SimStream>>);
+pub(in crate::full_level::clients) struct RedisConnection(BufReader<TlsStream<SimStream>>);
 
-impl Connection {
-    pub(in crate::full_level::clients) async fn open(shared: &Clients, node: &SimNode) -> Option<Self> {
+impl RedisConnection {
+    pub(in crate::full_level::clients) async fn open(
+        context: &ClientContext,
+        node: &SimNode,
+    ) -> Option<Self> {
         // Do not follow moves, because a node that moves keeps its Redis port.
-        let network =
-            SimNetwork { wire: shared.wire.clone(), host: host(shared.region_name()), follows: false };
+        let network = SimNetwork {
+            fault_layer: context.fault_layer.clone(),
+            host: client_host_name(context.region_name()),
+            follows_moves: false,
+        };
         let config = &node.config;
         let tls = NodeTls::load(&config.tls, CLUSTER_ID, &config.node.identity(), node.clock.clone()).ok()?;
         let name = ServerName::try_from(node.name.clone()).ok()?;
@@ -36,14 +42,14 @@ impl Connection {
             let stream = network.dial(&format!("{}:{REDIS_PORT}", node.name)).await.ok()?;
             let stream = TlsConnector::from(tls.client()).connect(name, stream).await.ok()?;
             let mut connection = Self(BufReader::new(stream));
-            connection.ask(&format!("AUTH {REDIS_PASSWORD}")).await?;
+            connection.execute(&format!("AUTH {REDIS_PASSWORD}")).await?;
             Some(connection)
         };
         tokio::time::timeout(TIMEOUT, open).await.ok()?
     }
 
     /// Sends one inline command and returns its reply, or `None` after an error reply or an I/O error.
-    pub(in crate::full_level::clients) async fn ask(&mut self, line: &str) -> Option<RedisReply> {
+    pub(in crate::full_level::clients) async fn execute(&mut self, line: &str) -> Option<RedisReply> {
         self.send(&format!("{line}\r\n")).await.ok()?;
         self.receive().await.ok().filter(|reply| !matches!(reply, RedisReply::Failed(_)))
     }
@@ -63,10 +69,10 @@ impl Connection {
     }
 
     pub(super) async fn receive(&mut self) -> io::Result<RedisReply> {
-        tokio::time::timeout(TIMEOUT, self.reply()).await?
+        tokio::time::timeout(TIMEOUT, self.read_reply()).await?
     }
 
-    async fn reply(&mut self) -> io::Result<RedisReply> {
+    async fn read_reply(&mut self) -> io::Result<RedisReply> {
         let mut line = String::new();
         self.0.read_line(&mut line).await?;
         let (kind, rest) = line.trim_end().split_at_checked(1).ok_or(io::ErrorKind::UnexpectedEof)?;
@@ -84,7 +90,7 @@ impl Connection {
             ("*", _) => {
                 let mut items = Vec::new();
                 for _ in 0..rest.parse::<usize>().map_err(io::Error::other)? {
-                    items.push(Box::pin(self.reply()).await?);
+                    items.push(Box::pin(self.read_reply()).await?);
                 }
                 // If one command of a transaction failed, the outcome of the whole transaction is unknown.
                 let failure = items.iter().find(|item| matches!(item, RedisReply::Failed(_))).cloned();

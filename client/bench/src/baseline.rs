@@ -1,0 +1,132 @@
+//! Compares benchmark results with a saved baseline (`--against`), such as a run before a code change.
+
+use std::path::Path;
+
+use serde::{Deserialize, Serialize};
+use sojourn_toolkit::error::CliError;
+use sojourn_toolkit::output::Table;
+
+use super::labels::label;
+use super::report::{Report, format_number};
+
+/// The results of an earlier benchmark run, parsed from its JSON output.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct BaselineReport {
+    /// The results of each workload in the baseline run.
+    loads: Vec<BaselineWorkload>,
+    /// The named metrics of the baseline run.
+    figures: Vec<BaselineMetric>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+struct BaselineWorkload {
+    name: String,
+    rate_per_s: f64,
+    server_cpu_us: Option<f64>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+struct BaselineMetric {
+    name: String,
+    value: f64,
+}
+
+/// The value of one metric in the baseline run and in the current run.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+pub(crate) struct MetricComparison {
+    name: String,
+    before: f64,
+    now: f64,
+}
+
+impl BaselineReport {
+    /// Reads a baseline from a file created with `sojourn --output json bench`.
+    pub(crate) fn read(file: &Path) -> Result<Self, CliError> {
+        let file_name = file.display();
+        let bytes =
+            std::fs::read(file).map_err(|error| CliError::io(format!("cannot read {file_name}"), error))?;
+        let invalid_file = |reason: String| {
+            let hint = "create the file with `sojourn --output json bench > FILE`";
+            CliError::Usage(format!("{file_name} is not a saved benchmark result: {reason}; {hint}"))
+        };
+        let text = std::str::from_utf8(&bytes).map_err(|_| invalid_file("it is not UTF-8 text".into()))?;
+        // Some editors and shells add a byte order mark.
+        let text = text.trim_start_matches('\u{feff}');
+        let baseline: Self = serde_json::from_str(text).map_err(|error| invalid_file(error.to_string()))?;
+        if baseline.loads.is_empty() && baseline.figures.is_empty() {
+            return Err(invalid_file("it contains no results".into()));
+        }
+        Ok(baseline)
+    }
+
+    /// Returns a comparison for each metric that appears both in this baseline and in `report`.
+    pub(crate) fn compare(&self, report: &Report) -> Vec<MetricComparison> {
+        let mut comparisons = Vec::new();
+        for load in &report.loads {
+            let Some(before) = self.loads.iter().find(|before| before.name == load.name) else { continue };
+            let rate = (before.rate_per_s, load.rate_per_s);
+            comparisons.push(metric_comparison(format!("{}: calls/s", load.name), rate));
+            let cpu_us = before.server_cpu_us.zip(load.server_cpu_us);
+            comparisons.extend(
+                cpu_us.map(|cpu_us| metric_comparison(format!("{}: server CPU, µs", load.name), cpu_us)),
+            );
+        }
+        for figure in &report.figures {
+            let before = self.figures.iter().find(|before| before.name == figure.name);
+            comparisons.extend(
+                before.map(|before| metric_comparison(figure.name.clone(), (before.value, figure.value))),
+            );
+        }
+        comparisons
+    }
+}
+
+fn metric_comparison(name: String, (before, now): (f64, f64)) -> MetricComparison {
+    MetricComparison { name, before, now }
+}
+
+/// Formats the comparisons as a table that includes the ratio of each current value to its baseline.
+pub(crate) fn comparison_table(comparisons: &[MetricComparison]) -> Table {
+    let mut table = Table::new(["METRIC", "BEFORE", "NOW", "NOW / BEFORE"]);
+    for MetricComparison { name, before, now } in comparisons {
+        let ratio = if *before == 0.0 { "-".to_owned() } else { format_number(now / before) };
+        table.add_row([label(name), format_number(*before), format_number(*now), ratio]);
+    }
+    table
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn read_baseline(bytes: &[u8]) -> Result<BaselineReport, CliError> {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(file.path(), bytes).unwrap();
+        BaselineReport::read(file.path())
+    }
+
+    #[test]
+    fn compares_metrics_with_the_same_name() {
+        let text = "\u{feff}{\"figures\": [{\"name\": \"read\", \"value\": 8.0, \"unit\": \"µs\"}]}";
+        let earlier = read_baseline(text.as_bytes()).unwrap();
+        let mut report = Report::default();
+        report.add_metric("read", 2.0, "µs", "");
+        report.add_metric("new", 1.0, "µs", "");
+        let compared = earlier.compare(&report);
+        assert_eq!(compared, [MetricComparison { name: "read".into(), before: 8.0, now: 2.0 }]);
+        assert!(comparison_table(&compared).render()[1].ends_with("0.250"));
+    }
+
+    #[test]
+    fn rejects_invalid_baseline_file_and_reports_the_cause() {
+        for (bytes, cause) in
+            [(&b"LOAD  CALLS/S"[..], "expected value"), (b"{}", "no results"), (b"\xff\xfe{\0", "not UTF-8")]
+        {
+            let message = read_baseline(bytes).unwrap_err().to_string();
+            assert!(message.contains(cause) && message.contains("--output json"), "{message}");
+        }
+    }
+}

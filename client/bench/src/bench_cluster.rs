@@ -1,0 +1,233 @@
+//! Starts, inspects and stops the local cluster that a benchmark measures.
+
+use std::path::Path;
+use std::time::Duration;
+
+use sojourn_client::Client;
+use sojourn_client::cluster_types::GetStatusResponse;
+use sojourn_toolkit::args::shared::ClusterShape;
+use sojourn_toolkit::cluster::{
+    ClusterState, EngineSection, LocalCluster, LocalClusterSpec, NodeEntry, connect_to_region,
+    find_free_base_port,
+};
+use sojourn_toolkit::error::CliError;
+use tempfile::TempDir;
+
+use super::procfs;
+use crate::args::BenchArgs;
+
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// The timeout for checking whether an existing cluster is already running.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The cluster that a benchmark measures. Either the benchmark started it, or it was already running.
+pub(crate) struct BenchCluster {
+    state: ClusterState,
+    /// The node processes. `None` if the cluster was already running.
+    local_cluster: Option<LocalCluster>,
+    /// The address of the first node's operations port, which serves metrics. Set only for temporary
+    /// clusters.
+    metrics_address: Option<String>,
+    /// The first node's Redis port. Set only for temporary clusters.
+    redis_port: Option<u16>,
+    /// The data directory of a temporary cluster, which is deleted on drop.
+    _temp_dir: Option<TempDir>,
+}
+
+impl BenchCluster {
+    /// Starts a new cluster in a temporary directory.
+    pub(crate) async fn start_temporary(args: &BenchArgs, regions: Vec<String>) -> Result<Self, CliError> {
+        Self::start_customized(args, regions, |_| ()).await
+    }
+
+    /// Starts a temporary cluster whose nodes use the given storage engine settings.
+    pub(crate) async fn start_with_engine_config(
+        args: &BenchArgs,
+        regions: Vec<String>,
+        engine: EngineSection,
+    ) -> Result<Self, CliError> {
+        Self::start_customized(args, regions, |plan| plan.engine = engine).await
+    }
+
+    /// Starts a temporary cluster with access control, a rate limit and the audit log enabled.
+    pub(crate) async fn start_with_access_control(
+        args: &BenchArgs,
+        regions: Vec<String>,
+    ) -> Result<Self, CliError> {
+        Self::start_customized(args, regions, |plan| plan.has_access_control = true).await
+    }
+
+    async fn start_customized(
+        args: &BenchArgs,
+        regions: Vec<String>,
+        customize: impl FnOnce(&mut LocalClusterSpec),
+    ) -> Result<Self, CliError> {
+        let temp_dir = tempfile::Builder::new()
+            .prefix("sojourn-bench-")
+            .tempdir()
+            .map_err(|error| CliError::io("cannot create a temporary directory", error))?;
+        let nodes = regions.len() * usize::from(args.nodes);
+        // Each node needs three ports: gRPC, operations and Redis.
+        let base_port = find_free_base_port(3 * nodes)?;
+        let mut plan =
+            LocalClusterSpec::new(temp_dir.path(), &cluster_shape(args, Some(regions)), Some(base_port))?;
+        customize(&mut plan);
+        let port_after = |count| u16::try_from(count).ok().and_then(|count| base_port.checked_add(count));
+        (plan.operations_base_port, plan.redis_base_port) = (port_after(nodes), port_after(2 * nodes));
+        Self::start(plan, Some(temp_dir)).await
+    }
+
+    /// Connects to the cluster in `dir`. Creates or starts the cluster first if necessary.
+    pub(crate) async fn open_or_start(args: &BenchArgs, dir: &Path) -> Result<Self, CliError> {
+        if let Some(state) = ClusterState::read_if_exists(dir)? {
+            if connect_to_region(&state, None, PROBE_TIMEOUT).await.is_ok() {
+                return Ok(Self {
+                    state,
+                    local_cluster: None,
+                    metrics_address: None,
+                    redis_port: None,
+                    _temp_dir: None,
+                });
+            }
+            return Self::start(LocalClusterSpec::new(dir, &cluster_shape(args, None), None)?, None).await;
+        }
+        let regions = args.regions.clone().unwrap_or_else(|| super::SINGLE_REGION.map(String::from).to_vec());
+        Self::start(LocalClusterSpec::new(dir, &cluster_shape(args, Some(regions)), None)?, None).await
+    }
+
+    async fn start(plan: LocalClusterSpec, temp_dir: Option<TempDir>) -> Result<Self, CliError> {
+        let state = plan.state.clone();
+        let metrics_address = state.nodes.first().and_then(|node| plan.operations_address(node));
+        let redis_port = plan.redis_base_port;
+        let cluster = LocalCluster::start(plan).await?;
+        cluster.wait_until_ready(|_| ()).await?;
+        Ok(Self { state, local_cluster: Some(cluster), metrics_address, redis_port, _temp_dir: temp_dir })
+    }
+
+    /// Returns the cluster's regions, node addresses and certificate paths.
+    pub(crate) fn state(&self) -> &ClusterState {
+        &self.state
+    }
+
+    /// Returns the first region, which receives the benchmark's requests.
+    pub(crate) fn first_region(&self) -> &str {
+        self.state.regions.first().map(String::as_str).unwrap_or_default()
+    }
+
+    /// Returns the second region, or `None` for a single-region cluster.
+    pub(crate) fn second_region(&self) -> Option<&str> {
+        self.state.regions.get(1).map(String::as_str)
+    }
+
+    /// Returns the first node of the first region, which receives the unary gRPC requests.
+    pub(crate) fn first_node(&self) -> Result<&NodeEntry, CliError> {
+        let mut nodes = self.state.nodes_in_region(self.first_region());
+        nodes.next().ok_or_else(|| CliError::Failed("the cluster has no nodes".into()))
+    }
+
+    /// Returns the address at which the first node serves metrics, or `None` unless the cluster is temporary.
+    pub(crate) fn metrics_address(&self) -> Option<&str> {
+        self.metrics_address.as_deref()
+    }
+
+    /// Returns the metrics address of every node. The list is empty unless the cluster is temporary.
+    pub(crate) fn all_metrics_addresses(&self) -> Vec<String> {
+        self.state
+            .nodes
+            .iter()
+            .filter_map(|node| self.local_cluster.as_ref()?.spec().operations_address(node))
+            .collect()
+    }
+
+    /// Returns the handle for stopping and starting nodes. Fails if the benchmark did not start the cluster.
+    pub(crate) fn local_cluster(&self) -> Result<&LocalCluster, CliError> {
+        self.local_cluster
+            .as_ref()
+            .ok_or_else(|| CliError::Failed("the cluster was not started by the benchmark".into()))
+    }
+
+    /// Returns the first node's Redis port, or `None` unless the cluster is temporary.
+    pub(crate) fn redis_port(&self) -> Option<u16> {
+        self.redis_port
+    }
+
+    /// Connects a client to `region`.
+    pub(crate) async fn connect_client(&self, region: &str) -> Result<Client, CliError> {
+        connect_to_region(&self.state, Some(region), REQUEST_TIMEOUT).await
+    }
+
+    /// Fetches the status of every node in `region`, or of all nodes if `region` is `None`.
+    pub(crate) async fn node_statuses(
+        &self,
+        client: &Client,
+        region: Option<&str>,
+    ) -> Result<Vec<GetStatusResponse>, CliError> {
+        let mut statuses = Vec::new();
+        for node in self.state.nodes.iter().filter(|node| region.is_none_or(|region| node.region == region)) {
+            statuses.push(client.status(&node.address, false).await?);
+        }
+        Ok(statuses)
+    }
+
+    /// Returns whether all sessions have been deleted, leaving only the principal records of the given number
+    /// of users.
+    pub(crate) async fn has_only_principal_records(
+        &self,
+        client: &Client,
+        user_count: usize,
+    ) -> Result<bool, CliError> {
+        // A cluster also keeps a few records for itself, such as the marker of the Redis key format.
+        const INTERNAL_RECORDS_MAX: u64 = 16;
+        let records: u64 = self.node_statuses(client, None).await?.iter().map(|status| status.sessions).sum();
+        Ok(records <= user_count as u64 + INTERNAL_RECORDS_MAX)
+    }
+
+    /// Returns the total CPU time that all nodes have used, in microseconds, or `None` if any node does not
+    /// report its CPU time.
+    pub(crate) async fn total_cpu_us(&self, client: &Client) -> Option<u64> {
+        let statuses = self.node_statuses(client, None).await.ok()?;
+        let times = statuses.iter().map(|status| Some(status.cpu_us_total).filter(|cpu_us| *cpu_us > 0));
+        times.sum()
+    }
+
+    /// Returns the total resident memory (RSS) of all node processes in bytes, or `None` if the benchmark did
+    /// not start them.
+    pub(crate) async fn total_resident_bytes(&self) -> Option<u64> {
+        self.sum_process_stat(procfs::resident_bytes).await
+    }
+
+    /// Calls `read_stat` with the process ID of each node and sums the results. Returns `None` if the
+    /// benchmark did not start the nodes, or if any value is unavailable.
+    pub(crate) async fn sum_process_stat(&self, read_stat: fn(u32) -> Option<u64>) -> Option<u64> {
+        let reports = self.local_cluster.as_ref()?.process_reports().await;
+        reports.iter().map(|node| read_stat(node.pid?)).sum()
+    }
+
+    /// Returns the total bytes that all node processes have written to disk, or `None` if the benchmark did
+    /// not start them.
+    pub(crate) async fn total_written_bytes(&self) -> Option<u64> {
+        self.sum_process_stat(procfs::written_bytes).await
+    }
+
+    /// Restarts the first node with its existing data and waits until it is ready. Does nothing if the
+    /// benchmark did not start the cluster.
+    pub(crate) async fn restart_first_node(&self) -> Result<(), CliError> {
+        let Some(cluster) = &self.local_cluster else { return Ok(()) };
+        let name = &self.first_node()?.name;
+        cluster.restart_node(name).await?;
+        cluster.wait_until_node_ready(name).await
+    }
+
+    /// Stops the cluster if the benchmark started it.
+    pub(crate) async fn stop(self) -> Result<(), CliError> {
+        match &self.local_cluster {
+            Some(cluster) => cluster.stop().await,
+            None => Ok(()),
+        }
+    }
+}
+
+fn cluster_shape(args: &BenchArgs, regions: Option<Vec<String>>) -> ClusterShape {
+    let nodes = regions.is_some().then_some(args.nodes);
+    ClusterShape { regions, nodes, wan: args.wan, wan_jitter: Duration::ZERO, wan_bandwidth: None }
+}

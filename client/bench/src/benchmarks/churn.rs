@@ -1,0 +1,67 @@
+//! Checks whether memory usage grows while sessions are continually created and expire.
+
+use std::time::Duration;
+
+use sojourn_toolkit::cluster::EngineSection;
+use sojourn_toolkit::error::CliError;
+use sojourn_toolkit::progress::Progress;
+
+use crate::SINGLE_REGION;
+use crate::args::BenchArgs;
+use crate::bench_cluster::BenchCluster;
+use crate::report::Report;
+use crate::sessions::{self, SessionShape};
+
+const SESSIONS_PER_ROUND: usize = 10_000;
+const CONCURRENCY: usize = 64;
+/// The absolute timeout of each session.
+const SESSION_LIFETIME: Duration = Duration::from_secs(5);
+const REMOVAL_MARGIN_MS: u64 = 1_000;
+const SWEEP_INTERVAL_MS: u64 = 2_000;
+const ROUNDS: usize = 18;
+/// The number of initial rounds excluded from the growth measurement. They fill the bounded buffers for the
+/// log's tail and the change feed.
+const WARMUP_ROUNDS: usize = 9;
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Measures memory growth over several rounds. In each round, the same users log in and their sessions
+/// expire.
+pub(crate) async fn run(args: &BenchArgs, progress: &Progress, report: &mut Report) -> Result<(), CliError> {
+    let engine = EngineSection {
+        removal_margin_ms: Some(REMOVAL_MARGIN_MS),
+        sweep_interval_ms: Some(SWEEP_INTERVAL_MS),
+        ..EngineSection::default()
+    };
+    let cluster =
+        BenchCluster::start_with_engine_config(args, SINGLE_REGION.map(String::from).to_vec(), engine)
+            .await?;
+    let client = cluster.connect_client(cluster.first_region()).await?;
+    let shape = SessionShape { attribute_count: args.fields, value_bytes: args.value_bytes };
+    let mut resident_bytes_by_round = Vec::with_capacity(ROUNDS);
+    for round in 1..=ROUNDS {
+        progress.set_step(format!("session churn, round {round} of {ROUNDS}"));
+        sessions::create_expiring(&client, shape, SESSIONS_PER_ROUND, CONCURRENCY, SESSION_LIFETIME).await?;
+        while !cluster.has_only_principal_records(&client, SESSIONS_PER_ROUND).await? {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        resident_bytes_by_round.extend(cluster.total_resident_bytes().await);
+    }
+    cluster.stop().await?;
+    if let (Some(first), Some(last)) =
+        (resident_bytes_by_round.get(WARMUP_ROUNDS - 1), resident_bytes_by_round.last())
+    {
+        let first = *first as f64;
+        let last = *last as f64;
+        let expired_sessions = ((ROUNDS - WARMUP_ROUNDS) * SESSIONS_PER_ROUND) as f64;
+        let metric_name =
+            format!("memory after {ROUNDS} rounds of sessions that come and go / after {WARMUP_ROUNDS}");
+        report.add_metric(&metric_name, last / first.max(1.0), "", "≤ 1");
+        report.add_metric(
+            "  growth for each session that is gone",
+            (last - first) / expired_sessions,
+            "bytes",
+            "",
+        );
+    }
+    Ok(())
+}

@@ -1,0 +1,53 @@
+//! Compares the memory of a node that caches all its sessions with the memory of Redis storing the same data.
+
+use sojourn_toolkit::cluster::EngineSection;
+use sojourn_toolkit::error::CliError;
+
+use super::CHECKPOINT_WAIT;
+use super::redis::{Persistence, RedisServer};
+use crate::SINGLE_REGION;
+use crate::args::BenchArgs;
+use crate::bench_cluster::BenchCluster;
+use crate::procfs;
+use crate::report::Report;
+use crate::sessions::{self, LoginMode, SessionShape};
+
+const SESSIONS_MIN: u32 = 100_000;
+/// A cache size so large that no session is evicted.
+pub(super) const UNLIMITED_CACHE_BYTES: u64 = 1 << 40;
+
+/// Loads the same sessions into a new node and a new Redis server, and reports each process's resident memory
+/// per session.
+pub(crate) async fn run(args: &BenchArgs, report: &mut Report) -> Result<(), CliError> {
+    let engine = EngineSection { cache_bytes_max: UNLIMITED_CACHE_BYTES, ..EngineSection::default() };
+    let cluster =
+        BenchCluster::start_with_engine_config(args, SINGLE_REGION.map(String::from).to_vec(), engine)
+            .await?;
+    let client = cluster.connect_client(cluster.first_region()).await?;
+    let count = args.sessions.max(SESSIONS_MIN);
+    let shape = SessionShape { attribute_count: args.fields, value_bytes: args.value_bytes };
+    sessions::create(&client, shape, count as usize, args.callers as usize, LoginMode::UserPerSession)
+        .await?;
+    let redis = RedisServer::start(cluster.state(), Persistence::None).await?;
+    if let Some(redis) = &redis {
+        redis.populate(count, shape).await?;
+    }
+    // Wait until checkpoints have written all newly created sessions.
+    tokio::time::sleep(3 * CHECKPOINT_WAIT).await;
+    let per_session = |bytes: u64| bytes as f64 / f64::from(count);
+    if let Some(node_bytes) = cluster.total_resident_bytes().await.map(per_session) {
+        report.add_metric(
+            &format!("whole process, for each of {count} cached sessions"),
+            node_bytes,
+            "bytes",
+            "",
+        );
+        if let Some(redis) =
+            redis.and_then(|redis| redis.process_stat(procfs::resident_bytes)).map(per_session)
+        {
+            report.add_metric("  the same of Redis", redis, "bytes", "");
+            report.add_metric("  ratio", node_bytes / redis, "", "≤ 1");
+        }
+    }
+    cluster.stop().await
+}

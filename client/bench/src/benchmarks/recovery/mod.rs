@@ -1,0 +1,34 @@
+//! Recovery benchmarks: catch-up and repair after downtime, repeated restarts, repeated logins, and logouts
+//! during a write burst.
+
+mod burst;
+mod catch_up;
+mod logins;
+mod region;
+mod repair;
+mod restarts;
+
+use sojourn_toolkit::progress::Progress;
+
+use crate::args::BenchArgs;
+use crate::report::Report;
+
+pub(crate) async fn run(args: &BenchArgs, progress: &Progress, report: &mut Report) {
+    report
+        .run_benchmark(progress, "catch-up from the log", async |report| catch_up::run(args, report).await)
+        .await;
+    report
+        .run_benchmark(progress, "logouts during a write burst", async |report| {
+            burst::run(args, report).await
+        })
+        .await;
+    report
+        .run_benchmark(progress, "repeated logins by one user", async |report| {
+            logins::run(args, report).await
+        })
+        .await;
+    report.run_benchmark(progress, "repair", async |report| repair::run(args, progress, report).await).await;
+    report
+        .run_benchmark(progress, "restarts", async |report| restarts::run(args, progress, report).await)
+        .await;
+}

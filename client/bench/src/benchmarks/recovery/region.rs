@@ -1,0 +1,103 @@
+//! The fixture for the recovery benchmarks: a single-region cluster with sessions, whose last node can be
+//! stopped and restarted.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use sojourn_client::{Client, Durability, SessionId};
+use sojourn_toolkit::cluster::{EngineSection, NodeEntry};
+use sojourn_toolkit::error::CliError;
+
+use crate::SINGLE_REGION;
+use crate::args::{BenchArgs, Mix};
+use crate::bench_cluster::BenchCluster;
+use crate::benchmarks::idle::procfs_unavailable_error;
+use crate::sessions::{self, LoginMode, SessionShape};
+use crate::targets::{ClientLibraryTarget, RequestTemplate};
+use crate::workload::{Measurement, Workload, Zipf};
+
+/// The number of concurrent workers in a write burst, which is enough to saturate the nodes.
+const BURST_CONCURRENCY: u32 = 640;
+const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(600);
+
+pub(super) struct RecoveryFixture {
+    pub(super) cluster: BenchCluster,
+    pub(super) client: Client,
+    pub(super) shape: SessionShape,
+    pub(super) session_ids: Arc<[SessionId]>,
+}
+
+impl RecoveryFixture {
+    pub(super) async fn start(
+        args: &BenchArgs,
+        nodes: u16,
+        sessions: usize,
+        engine: EngineSection,
+    ) -> Result<Self, CliError> {
+        let regions = SINGLE_REGION.map(String::from).to_vec();
+        let cluster =
+            BenchCluster::start_with_engine_config(&BenchArgs { nodes, ..args.clone() }, regions, engine)
+                .await?;
+        let client = cluster.connect_client(cluster.first_region()).await?;
+        let shape = SessionShape { attribute_count: args.fields, value_bytes: args.value_bytes };
+        let session_ids =
+            sessions::create(&client, shape, sessions, args.callers as usize, LoginMode::Anonymous).await?;
+        let fixture = Self { cluster, client, shape, session_ids };
+        fixture.wait_for_convergence().await?;
+        Ok(fixture)
+    }
+
+    pub(super) fn last_node(&self) -> Result<&NodeEntry, CliError> {
+        self.cluster.state().nodes.last().ok_or_else(|| CliError::Failed("the cluster has no nodes".into()))
+    }
+
+    pub(super) async fn stop_last_node(&self) -> Result<(), CliError> {
+        self.cluster.local_cluster()?.stop_node(&self.last_node()?.name).await
+    }
+
+    /// Restarts the last node and waits until it is ready, which means that it has caught up.
+    pub(super) async fn restart_last_node(&self) -> Result<(), CliError> {
+        let processes = self.cluster.local_cluster()?;
+        let name = &self.last_node()?.name;
+        processes.restart_node(name).await?;
+        processes.wait_until_node_ready(name).await
+    }
+
+    pub(super) async fn wait_for_convergence(&self) -> Result<(), CliError> {
+        let has_converged = self.cluster.local_cluster()?.wait_for_convergence(CONVERGENCE_TIMEOUT).await;
+        has_converged.then_some(()).ok_or_else(|| CliError::Failed("the replicas did not converge".into()))
+    }
+
+    /// Calls `read_stat` with the process ID of `node`, and fails if the statistic is unavailable.
+    pub(super) async fn process_stat(
+        &self,
+        node: &NodeEntry,
+        read_stat: fn(u32) -> Option<u64>,
+    ) -> Result<f64, CliError> {
+        let reports = self.cluster.local_cluster()?.process_reports().await;
+        let stat =
+            reports.iter().find(|report| report.name == node.name).and_then(|report| read_stat(report.pid?));
+        stat.map(|stat| stat as f64).ok_or_else(procfs_unavailable_error)
+    }
+
+    /// Writes to random sessions as fast as the nodes allow, for the given duration.
+    pub(super) async fn run_write_burst(
+        &self,
+        args: &BenchArgs,
+        burst_duration: Duration,
+    ) -> Result<Measurement, CliError> {
+        let keys = Arc::new(Zipf::new(self.session_ids.len(), 0.0));
+        let load = Workload {
+            concurrency: BURST_CONCURRENCY,
+            warmup: Duration::ZERO,
+            duration: burst_duration,
+            ..Workload::new(args, Mix::WRITES, keys)
+        };
+        let template = RequestTemplate {
+            session_ids: self.session_ids.clone(),
+            shape: self.shape,
+            durability: Durability::Buffered,
+        };
+        load.run(ClientLibraryTarget { client: self.client.clone(), template }, async || None).await
+    }
+}

@@ -1,0 +1,84 @@
+//! Measures whether many restarts of one node increase causal token size, gossip traffic or idle CPU usage.
+
+use sojourn_client::SessionId;
+use sojourn_proto::session::v1::session_service_client::SessionServiceClient;
+use sojourn_proto::session::v1::{Changes, UpdateRequest, Value, value};
+use sojourn_toolkit::cluster::EngineSection;
+use sojourn_toolkit::error::CliError;
+use sojourn_toolkit::progress::Progress;
+
+use super::region::RecoveryFixture;
+use crate::args::BenchArgs;
+use crate::benchmarks::idle::IdleUsage;
+use crate::report::Report;
+use crate::sessions::NAMESPACE;
+use crate::tls;
+
+/// The number of sessions. The node writes all of them after each restart, which adds its new origin to their
+/// partitions' version vectors.
+const SESSION_COUNT: usize = 200;
+
+pub(super) async fn run(args: &BenchArgs, progress: &Progress, report: &mut Report) -> Result<(), CliError> {
+    let region = RecoveryFixture::start(args, 3, SESSION_COUNT, EngineSection::default()).await?;
+    write_sessions_on_last_node(&region).await?;
+    restart_and_write(&region).await?;
+    let after_one_restart = measure_overheads(&region).await?;
+    for number in 2..=args.restarts {
+        progress.set_step(format!("restart {number} of {}", args.restarts));
+        restart_and_write(&region).await?;
+    }
+    let after_many_restarts = measure_overheads(&region).await?;
+    let metrics = [("token size", "B"), ("gossip", "B/s"), ("idle CPU", "%")];
+    for ((name, unit), (after_one_restart, after_many_restarts)) in
+        metrics.into_iter().zip(after_one_restart.into_iter().zip(after_many_restarts))
+    {
+        report.add_metric(&format!("{name} after one restart"), after_one_restart, unit, "");
+        report.add_metric(
+            &format!("{name} after {} restarts / after one", args.restarts),
+            after_many_restarts / after_one_restart,
+            "",
+            "≤ 1.2",
+        );
+    }
+    region.cluster.stop().await
+}
+
+async fn restart_and_write(region: &RecoveryFixture) -> Result<(), CliError> {
+    region.restart_last_node().await?;
+    write_sessions_on_last_node(region).await.map(drop)
+}
+
+/// Returns the mean causal token size in bytes, the gossip traffic in bytes per second, and the idle CPU
+/// percentage.
+async fn measure_overheads(region: &RecoveryFixture) -> Result<[f64; 3], CliError> {
+    let idle = IdleUsage::measure(&region.cluster).await?;
+    Ok([write_sessions_on_last_node(region).await?, idle.gossip_bytes_per_s, idle.cpu_percent])
+}
+
+/// Writes to every session through the last node, and returns the mean size of the causal tokens in bytes.
+async fn write_sessions_on_last_node(region: &RecoveryFixture) -> Result<f64, CliError> {
+    let node = SessionServiceClient::new(
+        tls::connect_channel(region.cluster.state(), &region.last_node()?.address).await?,
+    );
+    let write = async |id: &SessionId| {
+        let value = value::Kind::Data(region.shape.attribute_value(0));
+        let value = Value { kind: Some(value) };
+        let changes = Some(Changes {
+            set_attributes: [(region.shape.attribute_name(0), value)].into(),
+            ..Changes::default()
+        });
+        let namespace = NAMESPACE.to_owned();
+        let session_id = id.reveal().to_owned();
+        node.clone()
+            .update(UpdateRequest { namespace, session_id, changes, ..UpdateRequest::default() })
+            .await
+    };
+    let mut bytes = 0;
+    for ids in region.session_ids.chunks(50) {
+        let written = futures::future::try_join_all(ids.iter().map(write)).await;
+        let written =
+            written.map_err(|status| CliError::Failed(format!("a write failed: {}", status.message())))?;
+        bytes += written.iter().map(|written| written.get_ref().causal_token.len()).sum::<usize>();
+    }
+    Ok(bytes as f64 / region.session_ids.len() as f64)
+}

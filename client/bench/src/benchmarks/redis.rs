@@ -1,0 +1,229 @@
+//! Runs a local Redis server as a baseline, and measures its CPU time for equivalent reads and writes, with
+//! and without TLS.
+
+use std::path::Path;
+use std::process::Stdio;
+use std::time::Duration;
+
+use sojourn_toolkit::cluster::{ClusterState, find_free_base_port};
+use sojourn_toolkit::error::CliError;
+use tempfile::TempDir;
+use tokio::net::TcpStream;
+use tokio::process::{Child, Command};
+
+use crate::procfs;
+use crate::sessions::SessionShape;
+
+/// The number of connections that `redis-benchmark` opens.
+const CONNECTION_COUNT: u32 = 50;
+const PIPELINE_DEPTH: u32 = 16;
+/// The number of requests in one measurement, which takes a few seconds.
+const REQUESTS_PER_MEASUREMENT: u32 = 2_000_000;
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(10);
+const STARTUP_POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// A `redis-server` child process, which is killed on drop.
+pub(super) struct RedisServer {
+    process: Child,
+    /// The `redis-benchmark` arguments for connecting over TLS.
+    tls_args: Vec<String>,
+    /// The `redis-benchmark` arguments for connecting without TLS.
+    pub(super) plaintext_args: Vec<String>,
+    _temp_dir: TempDir,
+}
+
+/// Whether connections to Redis use TLS.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum RedisTransport {
+    Tls,
+    Plaintext,
+}
+
+/// The persistence mode of the Redis server.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum Persistence {
+    None,
+    /// Redis logs writes to its append-only file (AOF), and syncs the file once per second.
+    AppendOnly,
+}
+
+impl RedisServer {
+    /// Starts Redis with the certificate of the cluster's first node. Returns `None` if `redis-server` is not
+    /// installed.
+    pub(super) async fn start(
+        state: &ClusterState,
+        persistence: Persistence,
+    ) -> Result<Option<Self>, CliError> {
+        let temp_dir = tempfile::tempdir()
+            .map_err(|error| CliError::io("cannot create a temporary directory", error))?;
+        let port = find_free_base_port(2)?;
+        let plain_port = port.saturating_add(1);
+        let first_node_name = state.nodes.first().map(|node| node.name.as_str()).unwrap_or_default();
+        let path_string = |file: &Path| file.display().to_string();
+        let node_file =
+            |extension| path_string(&state.ca_file.with_file_name(format!("{first_node_name}.{extension}")));
+        let ca = path_string(&state.ca_file);
+        let process = Command::new("redis-server")
+            .args(["--port", &plain_port.to_string(), "--tls-port", &port.to_string(), "--bind", "127.0.0.1"])
+            .args([
+                "--tls-ca-cert-file",
+                &ca,
+                "--tls-cert-file",
+                &node_file("pem"),
+                "--tls-key-file",
+                &node_file("key"),
+            ])
+            .args(["--save", "", "--dir", &path_string(temp_dir.path())])
+            .args(["--appendonly", if persistence == Persistence::AppendOnly { "yes" } else { "no" }])
+            .stdin(Stdio::null())
+            .stdout(Stdio::null())
+            .process_group(0)
+            .kill_on_drop(true)
+            .spawn();
+        let process = match process {
+            Ok(process) => process,
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
+            Err(error) => return Err(CliError::io("cannot start redis-server", error)),
+        };
+        let certificate = path_string(&state.cert_file);
+        let key = path_string(&state.key_file);
+        let port_text = port.to_string();
+        let plain_text = plain_port.to_string();
+        let tls_args = ["-p", &port_text, "--tls", "--cacert", &ca, "--cert", &certificate, "--key", &key];
+        let tls_args = tls_args.map(str::to_owned).to_vec();
+        let plaintext_args = ["-p", &plain_text].map(str::to_owned).to_vec();
+        let redis = Self { process, tls_args, plaintext_args, _temp_dir: temp_dir };
+        let listening = async {
+            while TcpStream::connect(("127.0.0.1", port)).await.is_err() {
+                tokio::time::sleep(STARTUP_POLL_INTERVAL).await;
+            }
+        };
+        let startup_error =
+            |_| CliError::Failed("redis-server did not start; it may have been built without TLS".into());
+        tokio::time::timeout(STARTUP_TIMEOUT, listening).await.map_err(startup_error)?;
+        Ok(Some(redis))
+    }
+
+    /// Stores the sessions in Redis as hashes with the same fields as the benchmark sessions. Keys are drawn
+    /// at random, so it sends ten requests per session to create nearly all of them.
+    pub(super) async fn populate(&self, sessions: u32, shape: SessionShape) -> Result<(), CliError> {
+        let fields = (0..u64::from(shape.attribute_count))
+            .flat_map(|field| [shape.attribute_name(field), filler_value(shape)]);
+        let command: Vec<_> = ["HSET".to_owned(), key_pattern()].into_iter().chain(fields).collect();
+        self.send_requests(RedisTransport::Plaintext, sessions, 10 * sessions, &command).await
+    }
+
+    /// Calls `read_stat` with the Redis server's process ID. Returns `None` if the ID or the statistic is
+    /// unavailable.
+    pub(super) fn process_stat(&self, read_stat: fn(u32) -> Option<u64>) -> Option<u64> {
+        self.process.id().and_then(read_stat)
+    }
+
+    /// Measures the server CPU time per `HGETALL` request, in microseconds.
+    pub(super) async fn measure_read_cpu_us(
+        &self,
+        transport: RedisTransport,
+        sessions: u32,
+    ) -> Result<f64, CliError> {
+        self.measure_command_cpu_us(transport, sessions, &["HGETALL".to_owned(), key_pattern()]).await
+    }
+
+    /// Measures the server CPU time per single-field `HSET` request, in microseconds.
+    pub(super) async fn measure_write_cpu_us(
+        &self,
+        transport: RedisTransport,
+        sessions: u32,
+        shape: SessionShape,
+    ) -> Result<f64, CliError> {
+        self.measure_command_cpu_us(
+            transport,
+            sessions,
+            &["HSET".to_owned(), key_pattern(), shape.attribute_name(0), filler_value(shape)],
+        )
+        .await
+    }
+
+    async fn measure_command_cpu_us(
+        &self,
+        transport: RedisTransport,
+        sessions: u32,
+        command: &[String],
+    ) -> Result<f64, CliError> {
+        let before = self.cpu_us()?;
+        self.send_requests(transport, sessions, REQUESTS_PER_MEASUREMENT, command).await?;
+        Ok(self.cpu_us()?.saturating_sub(before) as f64 / f64::from(REQUESTS_PER_MEASUREMENT))
+    }
+
+    fn cpu_us(&self) -> Result<u64, CliError> {
+        let used = self.process_stat(procfs::cpu_us);
+        used.ok_or_else(|| {
+            CliError::Failed(
+                "redis-server exited, or the operating system does not report its CPU time".into(),
+            )
+        })
+    }
+
+    async fn send_requests(
+        &self,
+        transport: RedisTransport,
+        sessions: u32,
+        request_count: u32,
+        command: &[String],
+    ) -> Result<(), CliError> {
+        let connection_args =
+            if transport == RedisTransport::Tls { &self.tls_args } else { &self.plaintext_args };
+        run_redis_benchmark(connection_args, PIPELINE_DEPTH, sessions, request_count, command).await.map(drop)
+    }
+}
+
+/// Sends `command` repeatedly with `redis-benchmark`, and returns the throughput in requests per second.
+pub(super) async fn run_redis_benchmark(
+    connection_args: &[String],
+    pipeline_depth: u32,
+    sessions: u32,
+    request_count: u32,
+    command: &[String],
+) -> Result<f64, CliError> {
+    let numbers = [("-c", CONNECTION_COUNT), ("-P", pipeline_depth), ("-r", sessions), ("-n", request_count)];
+    let run = Command::new("redis-benchmark")
+        .args(["-h", "127.0.0.1", "--csv"])
+        .args(connection_args)
+        .args(numbers.iter().flat_map(|(flag, number)| [(*flag).to_owned(), number.to_string()]))
+        .args(command)
+        .stdin(Stdio::null())
+        .kill_on_drop(true)
+        .output();
+    let output = run.await.map_err(|error| CliError::io("cannot run redis-benchmark", error))?;
+    let csv = String::from_utf8_lossy(&output.stdout);
+    parse_throughput(&csv).filter(|_| output.status.success()).ok_or_else(|| {
+        let error_output = String::from_utf8_lossy(&output.stderr).trim().to_owned();
+        CliError::Failed(format!("redis-benchmark failed: {error_output}"))
+    })
+}
+
+/// Parses the throughput from the CSV output of `redis-benchmark`. The last line has the form
+/// `"command","rate",…`, and quotes inside the command are not escaped.
+fn parse_throughput(csv: &str) -> Option<f64> {
+    csv.lines().last()?.split("\",\"").find_map(|field| field.parse().ok())
+}
+
+/// Returns the session key pattern. `redis-benchmark` replaces `__rand_int__` with a random session number.
+fn key_pattern() -> String {
+    "session:__rand_int__".to_owned()
+}
+
+fn filler_value(shape: SessionShape) -> String {
+    "a".repeat(shape.value_bytes as usize)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn parses_throughput_after_a_command_containing_quotes() {
+        assert_eq!(parse_throughput(r#""GET k","1250.50","0.3","0.1""#), Some(1250.5));
+        assert_eq!(parse_throughput(r#""SET k {"a":"7","b":"c"} EX 9","1250.50","0.3","0.1""#), Some(1250.5));
+        assert_eq!(parse_throughput(r#""test","rps","avg_latency_ms""#), None);
+    }
+}

@@ -1,0 +1,66 @@
+//! Measures the CPU time that each additional replica in a region adds to a write.
+
+use std::sync::Arc;
+
+use sojourn_client::Durability;
+use sojourn_toolkit::error::CliError;
+
+use crate::SINGLE_REGION;
+use crate::args::{BenchArgs, Mix};
+use crate::bench_cluster::BenchCluster;
+use crate::echo::{self, EchoProcess};
+use crate::report::{Report, WorkloadResult};
+use crate::sessions::{self, LoginMode, SessionShape};
+use crate::targets::{ClientLibraryTarget, RequestTemplate, UnaryGrpcTarget};
+use crate::tls;
+use crate::workload::{Workload, Zipf};
+
+const SESSION_COUNT: usize = 10_000;
+const REPLICA_COUNT: u16 = 3;
+
+/// Compares a single-node region with a three-node region in which every node stores every session.
+pub(crate) async fn run(args: &BenchArgs, report: &mut Report) -> Result<(), CliError> {
+    let (single_node_us, _) = measure_write_cpu_us(args, 1, report).await?;
+    let (replicated_us, echo_us) = measure_write_cpu_us(args, REPLICA_COUNT, report).await?;
+    let added_us = (replicated_us - single_node_us) / f64::from(REPLICA_COUNT - 1);
+    report.add_metric("each further replica: CPU time for a buffered write", added_us, "µs", "");
+    if let Some(echo_us) = echo_us.filter(|echo_us| *echo_us > 0.0) {
+        report.add_metric("  the same / echo", added_us / echo_us, "", "≤ 3");
+    }
+    Ok(())
+}
+
+/// Returns the CPU time of all nodes per write and, if measured, the echo server's CPU time per message of
+/// the same size. Both are in microseconds.
+async fn measure_write_cpu_us(
+    args: &BenchArgs,
+    nodes: u16,
+    report: &mut Report,
+) -> Result<(f64, Option<f64>), CliError> {
+    let args = BenchArgs { nodes, ..args.clone() };
+    let cluster = BenchCluster::start_temporary(&args, SINGLE_REGION.map(String::from).to_vec()).await?;
+    let client = cluster.connect_client(cluster.first_region()).await?;
+    let shape = SessionShape { attribute_count: args.fields, value_bytes: args.value_bytes };
+    let ids =
+        sessions::create(&client, shape, SESSION_COUNT, args.callers as usize, LoginMode::UserPerSession)
+            .await?;
+    let template = RequestTemplate { session_ids: ids, shape, durability: Durability::Buffered };
+    let load = |mix| Workload::new(&args, mix, Arc::new(Zipf::new(SESSION_COUNT, args.skew)));
+    let target = ClientLibraryTarget { client: client.clone(), template: template.clone() };
+    let measured = load(Mix::WRITES).run(target, async || cluster.total_cpu_us(&client).await).await?;
+    let node_result = WorkloadResult::new(&format!("buffered write, {nodes} replicas"), &measured);
+    let node_us = node_result.server_cpu_us;
+    report.loads.push(node_result);
+    let mut echo_us = None;
+    if !args.no_echo && nodes == REPLICA_COUNT {
+        let channel = tls::connect_channel(cluster.state(), &cluster.first_node()?.address).await?;
+        let (_, size) = UnaryGrpcTarget { channel, template }.measure_message_sizes().await?;
+        let echo = EchoProcess::start(cluster.state()).await?;
+        let stream = echo::StreamingEchoTarget::open(&echo.channel(), size).await?;
+        echo_us = load(Mix::READS).run(stream, async || echo.cpu_us()).await?.cpu_us_per_request();
+    }
+    cluster.stop().await?;
+    let node_us =
+        node_us.ok_or_else(|| CliError::Failed("the operating system does not report CPU time".into()))?;
+    Ok((node_us, echo_us))
+}

@@ -1,0 +1,45 @@
+//! Scrapes the Prometheus metrics of the benchmark's nodes.
+
+use std::io;
+use std::time::Duration;
+
+use sojourn_toolkit::error::CliError;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+
+use crate::bench_cluster::BenchCluster;
+
+const SCRAPE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Scrapes a node's metrics once per second, and returns the first error.
+pub(super) async fn scrape_until_error(address: &str) -> CliError {
+    loop {
+        if let Err(error) = scrape(address).await {
+            return CliError::io("cannot read the node's metrics", error);
+        }
+        tokio::time::sleep(SCRAPE_INTERVAL).await;
+    }
+}
+
+/// Returns the total bytes that all nodes have sent to each other for `purpose`, such as `gossip`.
+pub(super) async fn sent_bytes(cluster: &BenchCluster, purpose: &str) -> Result<f64, CliError> {
+    let series = format!("sojourn_sent_bytes_total{{purpose=\"{purpose}\"}} ");
+    let mut sum = 0.0;
+    for address in cluster.all_metrics_addresses() {
+        let page =
+            scrape(&address).await.map_err(|error| CliError::io("cannot read a node's metrics", error))?;
+        let value = page.lines().find_map(|line| line.strip_prefix(&series)?.parse::<f64>().ok());
+        sum +=
+            value.ok_or_else(|| CliError::Failed(format!("a node does not export the metric {series}")))?;
+    }
+    Ok(sum)
+}
+
+async fn scrape(address: &str) -> io::Result<String> {
+    let mut stream = TcpStream::connect(address).await?;
+    let request = format!("GET /metrics HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");
+    stream.write_all(request.as_bytes()).await?;
+    let mut response = String::new();
+    stream.read_to_string(&mut response).await?;
+    if response.starts_with("HTTP/1.1 200") { Ok(response) } else { Err(io::ErrorKind::InvalidData.into()) }
+}

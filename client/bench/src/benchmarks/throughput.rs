@@ -1,0 +1,331 @@
+//! Measures throughput, latency and CPU time per request, and compares them with the echo server and Redis.
+
+use std::sync::Arc;
+
+use sojourn_client::{Client, Durability};
+use sojourn_toolkit::args::levels::DurabilityLevel;
+use sojourn_toolkit::error::CliError;
+use sojourn_toolkit::progress::Progress;
+use tonic::transport::Channel;
+
+use super::redis::{Persistence, RedisServer, RedisTransport};
+use super::scrape;
+use crate::args::{BenchArgs, Mix, Part};
+use crate::bench_cluster::BenchCluster;
+use crate::echo::{self, EchoProcess, MessageSizes};
+use crate::report::{Report, WorkloadResult};
+use crate::sessions::{self, LoginMode, SessionShape};
+use crate::targets::{ClientLibraryTarget, RequestTemplate, UnaryGrpcTarget};
+use crate::tls;
+use crate::workload::{Workload, WorkloadTarget, Zipf};
+
+/// The benchmarks that run workloads against a single region.
+pub(crate) const PARTS: [Part; 7] =
+    // `Redis` is listed because its gRPC comparison uses the same sessions and connections as the others.
+    [Part::Unary, Part::Reads, Part::Scraped, Part::Writes, Part::Synced, Part::Redis, Part::Mix];
+
+/// The concurrency for the comparison with Redis. It is close to the 800 requests that `redis-benchmark`
+/// keeps in flight.
+const REDIS_COMPARISON_CONCURRENCY: u32 = 640;
+
+/// The single-region throughput benchmarks, with the sessions and connections that they share.
+pub(crate) struct ThroughputBenchmarks<'a> {
+    cluster: &'a BenchCluster,
+    args: &'a BenchArgs,
+    client: Client,
+    channel: Channel,
+    template: RequestTemplate,
+    session_distribution: Arc<Zipf>,
+    /// The message sizes of a read and of a write, in that order.
+    message_sizes: (MessageSizes, MessageSizes),
+    echo: Option<EchoProcess>,
+}
+
+impl<'a> ThroughputBenchmarks<'a> {
+    /// Creates the sessions and, unless `--no-echo` is set, starts the echo server.
+    pub(crate) async fn prepare(
+        cluster: &'a BenchCluster,
+        client: Client,
+        args: &'a BenchArgs,
+        shape: SessionShape,
+    ) -> Result<Self, CliError> {
+        let ids = sessions::create(
+            &client,
+            shape,
+            args.sessions as usize,
+            args.callers as usize,
+            LoginMode::UserPerSession,
+        );
+        let ids = ids.await?;
+        let template = RequestTemplate { session_ids: ids, shape, durability: Durability::Buffered };
+        let channel = tls::connect_channel(cluster.state(), &cluster.first_node()?.address).await?;
+        let message_sizes = UnaryGrpcTarget { channel: channel.clone(), template: template.clone() }
+            .measure_message_sizes()
+            .await?;
+        let echo = if args.no_echo { None } else { Some(EchoProcess::start(cluster.state()).await?) };
+        let session_distribution = Arc::new(Zipf::new(args.sessions as usize, args.skew));
+        Ok(Self { cluster, args, client, channel, template, session_distribution, message_sizes, echo })
+    }
+
+    /// Runs the throughput benchmarks that the command line selects.
+    pub(crate) async fn run(&self, progress: &Progress, report: &mut Report) {
+        let wants = |title| self.args.wants(&[title]);
+        if wants(Part::Unary) {
+            let title = "unary reads and writes, with the echo baseline";
+            report.run_benchmark(progress, title, async |report| self.measure_unary(report).await).await;
+        }
+        if wants(Part::Reads) {
+            let title = "reads through the client library, with the echo baseline";
+            report.run_benchmark(progress, title, async |report| self.measure_reads(report).await).await;
+        }
+        if wants(Part::Scraped) {
+            let title = "reads with and without metrics scraping";
+            report
+                .run_benchmark(progress, title, async |report| self.measure_scrape_overhead(report).await)
+                .await;
+        }
+        if wants(Part::Writes) || wants(Part::Synced) {
+            let title = "writes through the client library, with the echo baseline";
+            report.run_benchmark(progress, title, async |report| self.measure_writes(report).await).await;
+        }
+        if wants(Part::Redis) {
+            let title = "high-concurrency reads and writes compared with Redis";
+            report.run_benchmark(progress, title, async |report| self.compare_with_redis(report).await).await;
+        }
+        if wants(Part::Mix) {
+            report
+                .run_benchmark(progress, "mixed workload", async |report| {
+                    self.measure_mixed_workload(report).await
+                })
+                .await;
+        }
+    }
+
+    async fn measure_unary(&self, report: &mut Report) -> Result<(), CliError> {
+        let cases = [
+            ("unary read", Mix::READS, self.message_sizes.0, "≥ 0.9"),
+            ("unary buffered write", Mix::WRITES, self.message_sizes.1, "≥ 0.8"),
+        ];
+        for (name, mix, size, target) in cases {
+            let unary = UnaryGrpcTarget { channel: self.channel.clone(), template: self.template.clone() };
+            let node_result = self.run_node_workload(name, mix, unary, report).await?;
+            let Some(echo) = &self.echo else { continue };
+            let unary = echo::UnaryEchoTarget::new(echo.channel(), size);
+            let echo_result = self
+                .run_echo_workload(&format!("  echo of {}", format_message_sizes(size)), unary, report)
+                .await?;
+            report.add_metric(
+                &format!("{name}: rate / echo"),
+                node_result.rate_per_s / echo_result.rate_per_s,
+                "",
+                target,
+            );
+            add_cpu_ratio(name, &node_result, &echo_result, "", report);
+        }
+        Ok(())
+    }
+
+    async fn measure_reads(&self, report: &mut Report) -> Result<(), CliError> {
+        let node_result = self
+            .run_node_workload("read", Mix::READS, self.client_library_target(Durability::Buffered), report)
+            .await?;
+        if let (Some(cpu_us), Some(rate)) = (node_result.server_cpu_us, node_result.rate_per_core_per_s) {
+            report.add_metric("server CPU of a read", cpu_us, "µs", "");
+            report.add_metric("reads a second and core", rate, "", "");
+        }
+        self.compare_with_streaming_echo("read", &node_result, self.message_sizes.0, "≤ 2.5", report).await
+    }
+
+    async fn measure_scrape_overhead(&self, report: &mut Report) -> Result<(), CliError> {
+        let Some(address) = self.cluster.metrics_address() else { return Ok(()) };
+        let reads = || self.client_library_target(Durability::Buffered);
+        let before = self.run_node_workload("read, metrics off", Mix::READS, reads(), report).await?;
+        let scraped = tokio::select! {
+            measured = self.run_node_workload("read, metrics scraped each second", Mix::READS, reads(), report) => measured?,
+            error = scrape::scrape_until_error(address) => return Err(error),
+        };
+        // Measure without scraping again and average the two runs, because later workloads run on a warmer
+        // machine.
+        let after = self.run_node_workload("read, metrics off again", Mix::READS, reads(), report).await?;
+        let times = [before, scraped, after].map(|load| load.server_cpu_us);
+        if let [Some(before), Some(scraped), Some(after)] = times {
+            report.add_metric(
+                "read: server CPU with metrics / without",
+                2.0 * scraped / (before + after),
+                "",
+                "",
+            );
+        }
+        Ok(())
+    }
+
+    async fn measure_writes(&self, report: &mut Report) -> Result<(), CliError> {
+        let library = self.client_library_target(Durability::Buffered);
+        let buffered = self.run_node_workload("buffered write", Mix::WRITES, library, report).await?;
+        if self.args.wants(&[Part::Writes]) {
+            if let Some(cpu_us) = buffered.server_cpu_us {
+                report.add_metric("server CPU of a buffered write", cpu_us, "µs", "");
+            }
+            self.compare_with_streaming_echo(
+                "buffered write",
+                &buffered,
+                self.message_sizes.1,
+                "≤ 4",
+                report,
+            )
+            .await?;
+        }
+        if self.args.wants(&[Part::Synced]) {
+            let library = self.client_library_target(Durability::Synced);
+            let synced = self.run_node_workload("synced write", Mix::WRITES, library, report).await?;
+            let ratio = synced.rate_per_s / buffered.rate_per_s;
+            report.add_metric("synced / buffered write: rate", ratio, "", "≥ 0.7");
+        }
+        Ok(())
+    }
+
+    async fn measure_mixed_workload(&self, report: &mut Report) -> Result<(), CliError> {
+        let mix = self.args.mix().map_err(CliError::Usage)?;
+        let durability = match self.args.durability {
+            DurabilityLevel::Buffered => Durability::Buffered,
+            DurabilityLevel::Synced => Durability::Synced,
+        };
+        let load = Workload { offered_rate_per_s: self.args.rate, ..self.workload(mix) };
+        let rate_suffix = self.args.rate.map_or_else(String::new, |rate| format!(", {rate}/s due"));
+        let prefix = if self.args.unary { "unary " } else { "" };
+        let name = format!(
+            "{prefix}mix {}:{}:{} of read, write, touch{rate_suffix}",
+            mix.reads, mix.writes, mix.touches
+        );
+        let cpu = async || self.cluster.total_cpu_us(&self.client).await;
+        let measured = if self.args.unary {
+            let template = RequestTemplate { durability, ..self.template.clone() };
+            load.run(UnaryGrpcTarget { channel: self.channel.clone(), template }, cpu).await?
+        } else {
+            load.run(self.client_library_target(durability), cpu).await?
+        };
+        report.loads.push(WorkloadResult::new(&name, &measured));
+        Ok(())
+    }
+
+    async fn compare_with_streaming_echo(
+        &self,
+        name: &str,
+        node_result: &WorkloadResult,
+        size: MessageSizes,
+        target: &str,
+        report: &mut Report,
+    ) -> Result<(), CliError> {
+        let Some(echo) = &self.echo else { return Ok(()) };
+        let stream = echo::StreamingEchoTarget::open(&echo.channel(), size).await?;
+        let echo_result = self
+            .run_echo_workload(&format!("  stream echo of {}", format_message_sizes(size)), stream, report)
+            .await?;
+        report.add_metric(
+            &format!("{name}: rate / stream echo"),
+            node_result.rate_per_s / echo_result.rate_per_s,
+            "",
+            "",
+        );
+        add_cpu_ratio(name, node_result, &echo_result, target, report);
+        Ok(())
+    }
+
+    /// Compares the CPU time per request with that of Redis, both at high concurrency.
+    async fn compare_with_redis(&self, report: &mut Report) -> Result<(), CliError> {
+        let Some(redis) = RedisServer::start(self.cluster.state(), Persistence::None).await? else {
+            report
+                .notes
+                .push("skipped the comparison with Redis because redis-server is not installed".into());
+            return Ok(());
+        };
+        let sessions = self.args.sessions;
+        let shape = self.template.shape;
+        redis.populate(sessions, shape).await?;
+        let read_us = async |transport| redis.measure_read_cpu_us(transport, sessions).await;
+        let write_us = async |transport| redis.measure_write_cpu_us(transport, sessions, shape).await;
+        let reads = [read_us(RedisTransport::Tls).await?, read_us(RedisTransport::Plaintext).await?];
+        let writes = [write_us(RedisTransport::Tls).await?, write_us(RedisTransport::Plaintext).await?];
+        let cases = [
+            ("read", Mix::READS, reads, "HGETALL", "≤ 0.9"),
+            ("buffered write", Mix::WRITES, writes, "HSET", "≤ 2.5"),
+        ];
+        // Stop Redis before measuring the node.
+        drop(redis);
+        for (name, mix, [redis_us, plain_us], command, target) in cases {
+            let load = Workload { concurrency: REDIS_COMPARISON_CONCURRENCY, ..self.workload(mix) };
+            let library = self.client_library_target(Durability::Buffered);
+            let measured = load.run(library, async || self.cluster.total_cpu_us(&self.client).await).await?;
+            let node_result = record_result(
+                WorkloadResult::new(&format!("{name}, {REDIS_COMPARISON_CONCURRENCY} callers"), &measured),
+                report,
+            );
+            report.add_metric(&format!("server CPU of Redis for {command}"), redis_us, "µs", "");
+            report.add_metric("  the same without TLS", plain_us, "µs", "");
+            if let Some(node_us) = node_result.server_cpu_us {
+                let metric_name =
+                    format!("{name}, {REDIS_COMPARISON_CONCURRENCY} callers: server CPU / Redis {command}");
+                report.add_metric(&metric_name, node_us / redis_us, "", target);
+            }
+        }
+        Ok(())
+    }
+
+    fn client_library_target(&self, durability: Durability) -> ClientLibraryTarget {
+        ClientLibraryTarget {
+            client: self.client.clone(),
+            template: RequestTemplate { durability, ..self.template.clone() },
+        }
+    }
+
+    fn workload(&self, mix: Mix) -> Workload {
+        Workload::new(self.args, mix, self.session_distribution.clone())
+    }
+
+    async fn run_node_workload<T: WorkloadTarget>(
+        &self,
+        name: &str,
+        mix: Mix,
+        target: T,
+        report: &mut Report,
+    ) -> Result<WorkloadResult, CliError> {
+        let measured =
+            self.workload(mix).run(target, async || self.cluster.total_cpu_us(&self.client).await).await?;
+        Ok(record_result(WorkloadResult::new(name, &measured), report))
+    }
+
+    async fn run_echo_workload<T: WorkloadTarget>(
+        &self,
+        name: &str,
+        target: T,
+        report: &mut Report,
+    ) -> Result<WorkloadResult, CliError> {
+        let cpu = async || self.echo.as_ref().and_then(EchoProcess::cpu_us);
+        // The echo targets ignore the operation kind, so the mix does not matter.
+        let measured = self.workload(Mix::READS).run(target, cpu).await?;
+        Ok(record_result(WorkloadResult::new(name, &measured), report))
+    }
+}
+
+fn record_result(result: WorkloadResult, report: &mut Report) -> WorkloadResult {
+    report.loads.push(result.clone());
+    result
+}
+
+fn format_message_sizes(size: MessageSizes) -> String {
+    format!("{} → {} bytes", size.request_bytes, size.response_bytes)
+}
+
+fn add_cpu_ratio(
+    name: &str,
+    node_result: &WorkloadResult,
+    echo_result: &WorkloadResult,
+    target: &str,
+    report: &mut Report,
+) {
+    if let (Some(node_result), Some(echo_result)) =
+        (node_result.server_cpu_us, echo_result.server_cpu_us.filter(|echo_result| *echo_result > 0.0))
+    {
+        report.add_metric(&format!("{name}: server CPU / echo"), node_result / echo_result, "", target);
+    }
+}

@@ -1,0 +1,155 @@
+//! Measures the cross-region traffic per touch, with and without coalescing.
+
+use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
+use std::time::Duration;
+
+use futures::{TryStreamExt, stream};
+use rand::Rng;
+use sojourn_client::SessionId;
+use sojourn_toolkit::error::CliError;
+use sojourn_toolkit::host;
+
+use super::cross_region::CrossRegionBenchmarks;
+use crate::report::Report;
+use crate::sessions::{NAMESPACE, SessionShape};
+
+/// The number of concurrently active sessions.
+const SESSION_COUNT: u32 = 2_000;
+/// The mean time between two requests for the same session, in milliseconds.
+const REQUEST_INTERVAL_MS_MEAN: u64 = 400;
+const REQUEST_INTERVAL_MS_MIN: u64 = 200;
+const REQUEST_INTERVAL_MS_MAX: u64 = 600;
+/// On average, one in this many requests is a read. The rest are touches.
+const REQUESTS_PER_READ: u32 = 10;
+/// An idle timeout at which every touch is replicated. Touches are coalesced within 1/20 of the idle timeout,
+/// which here is shorter than any request interval.
+const SHORT_IDLE_TIMEOUT_MS: u64 = 3_000;
+/// An idle timeout at which most touches are coalesced. It models the default of 30 minutes with one click
+/// every 10 seconds, sped up 25 times.
+const LONG_IDLE_TIMEOUT_MS: u64 = REQUEST_INTERVAL_MS_MEAN * 180;
+/// The period over which the sessions are created. It equals one coalescing window, so that replicated
+/// touches are spread evenly over time.
+const RAMP_UP_DURATION: Duration = Duration::from_millis(LONG_IDLE_TIMEOUT_MS / 20);
+/// The time from creating the first session until all sessions are active.
+const WARMUP: Duration = RAMP_UP_DURATION.saturating_add(Duration::from_secs(1));
+/// How long traffic is measured. It covers three coalescing windows of the long idle timeout.
+const MEASUREMENT_DURATION: Duration = Duration::from_secs(12);
+
+const PHASE_MEASURING: u8 = 1;
+const PHASE_FINISHED: u8 = 2;
+
+/// The benchmark phase and the touch counters, shared by all simulated users.
+#[derive(Default)]
+struct TouchCounters {
+    phase: AtomicU8,
+    touches: AtomicU64,
+    /// The number of touches that extended a deadline. Other touches change nothing and are not replicated.
+    replicated_touches: AtomicU64,
+}
+
+struct TouchTraffic {
+    bytes_per_touch: f64,
+    /// The fraction of touches that were replicated, from 0 to 1.
+    replicated_fraction: f64,
+}
+
+/// Measures the traffic per touch without coalescing and then with coalescing.
+pub(super) async fn run(benchmarks: &CrossRegionBenchmarks<'_>, report: &mut Report) -> Result<(), CliError> {
+    let uncoalesced = measure_touch_traffic(benchmarks, SHORT_IDLE_TIMEOUT_MS).await?;
+    let coalesced = measure_touch_traffic(benchmarks, LONG_IDLE_TIMEOUT_MS).await?;
+    let unit = "bytes a remote region";
+    report.add_metric("bytes of a touch, each of them sent", uncoalesced.bytes_per_touch, unit, "");
+    report.add_metric("  touches that were sent", uncoalesced.replicated_fraction * 100.0, "%", "");
+    report.add_metric("bytes of a touch, coalesced", coalesced.bytes_per_touch, unit, "");
+    report.add_metric("  touches that were sent", coalesced.replicated_fraction * 100.0, "%", "");
+    report.add_metric(
+        "  coalesced / each of them sent",
+        coalesced.bytes_per_touch / uncoalesced.bytes_per_touch,
+        "",
+        "",
+    );
+    Ok(())
+}
+
+async fn measure_touch_traffic(
+    benchmarks: &CrossRegionBenchmarks<'_>,
+    idle_timeout_ms: u64,
+) -> Result<TouchTraffic, CliError> {
+    let idle_bytes_per_s = benchmarks.measure_idle_bytes_per_s().await?;
+    let counters = TouchCounters::default();
+    let users = stream::iter((0..SESSION_COUNT).map(Ok));
+    let user_tasks = users.try_for_each_concurrent(None, |number| {
+        simulate_user(benchmarks, number, idle_timeout_ms, &counters)
+    });
+    let sent_bytes = measure_sent_bytes(benchmarks, &counters, idle_bytes_per_s);
+    let ((), sent_bytes) = tokio::try_join!(user_tasks, sent_bytes)?;
+    let touches = counters.touches.load(Ordering::Relaxed).max(1) as f64;
+    let replicated = counters.replicated_touches.load(Ordering::Relaxed) as f64;
+    Ok(TouchTraffic {
+        bytes_per_touch: sent_bytes / touches / benchmarks.remote_region_count(),
+        replicated_fraction: replicated / touches,
+    })
+}
+
+/// Waits for the warm-up, runs the measurement phase, and returns the bytes sent during it, excluding idle
+/// traffic.
+async fn measure_sent_bytes(
+    benchmarks: &CrossRegionBenchmarks<'_>,
+    counters: &TouchCounters,
+    idle_per_s: f64,
+) -> Result<f64, CliError> {
+    tokio::time::sleep(WARMUP).await;
+    let before = benchmarks.sent_bytes().await?;
+    let started = host::now();
+    counters.phase.store(PHASE_MEASURING, Ordering::Relaxed);
+    tokio::time::sleep(MEASUREMENT_DURATION).await;
+    counters.phase.store(PHASE_FINISHED, Ordering::Relaxed);
+    benchmarks.wait_for_replication().await?;
+    Ok(benchmarks.sent_bytes().await? - before - idle_per_s * started.elapsed().as_secs_f64())
+}
+
+/// Simulates a user who creates a session and then sends requests at random intervals until the measurement
+/// ends.
+async fn simulate_user(
+    benchmarks: &CrossRegionBenchmarks<'_>,
+    number: u32,
+    idle_timeout_ms: u64,
+    counters: &TouchCounters,
+) -> Result<(), CliError> {
+    tokio::time::sleep(RAMP_UP_DURATION * number / SESSION_COUNT).await;
+    let mut rng = host::new_rng();
+    let id = create_session(benchmarks, idle_timeout_ms).await?;
+    let mut expires_at_ms = 0;
+    let mut next_request_at = host::now();
+    loop {
+        next_request_at +=
+            Duration::from_millis(rng.random_range(REQUEST_INTERVAL_MS_MIN..=REQUEST_INTERVAL_MS_MAX));
+        tokio::time::sleep_until(next_request_at).await;
+        let phase = counters.phase.load(Ordering::Relaxed);
+        if phase == PHASE_FINISHED {
+            return Ok(());
+        }
+        if rng.random_range(0..REQUESTS_PER_READ) == 0 {
+            benchmarks.writer_client().get(NAMESPACE, &id).await?;
+            continue;
+        }
+        let before_ms = expires_at_ms;
+        expires_at_ms = benchmarks.writer_client().touch(NAMESPACE, &id).await?.expires_at_ms;
+        if phase == PHASE_MEASURING {
+            counters.touches.fetch_add(1, Ordering::Relaxed);
+            counters.replicated_touches.fetch_add(u64::from(expires_at_ms != before_ms), Ordering::Relaxed);
+        }
+    }
+}
+
+async fn create_session(
+    benchmarks: &CrossRegionBenchmarks<'_>,
+    idle_timeout_ms: u64,
+) -> Result<SessionId, CliError> {
+    let content = SessionShape {
+        attribute_count: benchmarks.args().fields,
+        value_bytes: benchmarks.args().value_bytes,
+    };
+    let create = benchmarks.writer_client().create(NAMESPACE).changes(content.set_all_attributes());
+    Ok(create.idle_timeout_ms(idle_timeout_ms).await?.id)
+}

@@ -1,0 +1,81 @@
+//! Reads the resource usage of a process from the Linux `/proc` file system.
+
+/// The length of one clock tick in microseconds. `/proc` reports CPU time in ticks, and `USER_HZ` is 100.
+const TICK_US: u64 = 10_000;
+
+/// Returns the user plus system CPU time of a process in microseconds, or `None` if `/proc` is unavailable.
+pub(crate) fn cpu_us(pid: u32) -> Option<u64> {
+    parse_cpu_us(&std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?)
+}
+
+/// Returns the resident memory (RSS) of a process in bytes, or `None` if `/proc` is unavailable.
+pub(crate) fn resident_bytes(pid: u32) -> Option<u64> {
+    parse_memory_bytes(&std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?, "VmRSS:")
+}
+
+/// Returns the anonymous resident memory of a process in bytes. This excludes file-backed pages such as the
+/// binary, which the kernel can evict and reload at any time.
+pub(crate) fn anonymous_bytes(pid: u32) -> Option<u64> {
+    parse_memory_bytes(&std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?, "RssAnon:")
+}
+
+/// Returns the total bytes that a process has written to disk, or `None` if `/proc` is unavailable.
+pub(crate) fn written_bytes(pid: u32) -> Option<u64> {
+    parse_written_bytes(&std::fs::read_to_string(format!("/proc/{pid}/io")).ok()?)
+}
+
+/// Returns the total bytes that a process has read from files and sockets, or `None` if `/proc` is
+/// unavailable.
+pub(crate) fn read_bytes(pid: u32) -> Option<u64> {
+    let io = std::fs::read_to_string(format!("/proc/{pid}/io")).ok()?;
+    io.lines().find_map(|line| line.strip_prefix("rchar: "))?.trim().parse().ok()
+}
+
+/// Returns the number of open sockets of a process, or `None` if `/proc` is unavailable.
+pub(crate) fn open_socket_count(pid: u32) -> Option<u64> {
+    let targets = std::fs::read_dir(format!("/proc/{pid}/fd"))
+        .ok()?
+        .filter_map(|fd| std::fs::read_link(fd.ok()?.path()).ok());
+    Some(targets.filter(|target| target.to_string_lossy().starts_with("socket:")).count() as u64)
+}
+
+/// Parses the CPU time in microseconds from `/proc/PID/stat`, where `utime` and `stime` are fields 14 and 15
+/// (see proc(5)).
+fn parse_cpu_us(stat: &str) -> Option<u64> {
+    // The process name in field 2 may contain spaces and parentheses, so count fields from its closing
+    // parenthesis.
+    let (_, after_name) = stat.rsplit_once(')')?;
+    let mut fields = after_name.split_ascii_whitespace().skip(11);
+    let user: u64 = fields.next()?.parse().ok()?;
+    let system: u64 = fields.next()?.parse().ok()?;
+    Some((user + system) * TICK_US)
+}
+
+fn parse_memory_bytes(status: &str, field: &str) -> Option<u64> {
+    let line = status.lines().find_map(|line| line.strip_prefix(field))?;
+    let kib: u64 = line.split_ascii_whitespace().next()?.parse().ok()?;
+    Some(kib * 1024)
+}
+
+fn parse_written_bytes(io: &str) -> Option<u64> {
+    io.lines().find_map(|line| line.strip_prefix("write_bytes: "))?.trim().parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn parses_cpu_disk_and_memory_fields() {
+        assert_eq!(parse_cpu_us("7 (a b) c) S 1 2 3 4 5 6 7 8 9 10 250 50 0 0 20"), Some(3_000_000));
+        assert_eq!(parse_cpu_us("7 (a) S 1"), None);
+        assert_eq!(
+            parse_written_bytes("rchar: 5\nwrite_bytes: 4096\ncancelled_write_bytes: 7\n"),
+            Some(4_096)
+        );
+        assert_eq!(
+            parse_memory_bytes("Name:\ta\nVmRSS:\t    12 kB\nRssAnon:\t 1 kB\n", "VmRSS:"),
+            Some(12 * 1024)
+        );
+    }
+}

@@ -1,0 +1,216 @@
+//! The load generator: concurrent workers that send requests to a target, in a closed or an open loop.
+
+mod recorder;
+#[cfg(test)]
+mod tests;
+mod zipf;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
+use std::time::Duration;
+
+use hdrhistogram::Histogram;
+use rand::Rng;
+use sojourn_toolkit::error::CliError;
+use sojourn_toolkit::host;
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+
+use self::recorder::Recorder;
+pub(crate) use self::recorder::new_latency_histogram;
+pub(crate) use self::zipf::Zipf;
+use crate::args::{BenchArgs, Mix};
+
+/// How long to wait for in-flight requests after the measurement ends.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The type of request that an operation sends.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum OperationKind {
+    /// Reads a session.
+    Read,
+    /// Writes one attribute.
+    Write,
+    /// Extends a session's idle deadline.
+    Touch,
+}
+
+/// One request that a worker sends to the target.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Operation {
+    /// Whether to read, write or touch the session.
+    pub(crate) kind: OperationKind,
+    /// The index of the session to use.
+    pub(crate) session_index: usize,
+    /// The worker's count of earlier operations. Writes use it to vary the attribute and its value.
+    pub(crate) sequence_number: u64,
+}
+
+/// The system that a workload sends its requests to, such as the cluster or the echo server.
+pub(crate) trait WorkloadTarget: Send + Sync + 'static {
+    /// Sends the request for `operation` and waits for the response.
+    fn execute(&self, operation: Operation) -> impl Future<Output = Result<(), String>> + Send;
+}
+
+/// The parameters of a load test: its concurrency, request rate, duration and request mix.
+#[derive(Clone, Debug)]
+pub(crate) struct Workload {
+    /// The number of concurrent workers. Each worker has at most one request in flight.
+    pub(crate) concurrency: u32,
+    /// The requests per second of an open loop. `None` selects a closed loop, in which each worker sends its
+    /// next request as soon as it has a response.
+    pub(crate) offered_rate_per_s: Option<u32>,
+    /// How long the workload runs before the measurement starts.
+    pub(crate) warmup: Duration,
+    /// How long the measurement lasts, excluding the warm-up.
+    pub(crate) duration: Duration,
+    /// The proportions of reads, writes and touches.
+    pub(crate) mix: Mix,
+    /// The distribution from which each request's session is drawn.
+    pub(crate) session_distribution: Arc<Zipf>,
+}
+
+/// The raw results of running a workload.
+#[derive(Debug)]
+pub(crate) struct Measurement {
+    /// The latencies of successful requests, in microseconds. In an open loop, latency counts from the
+    /// scheduled send time.
+    pub(crate) latency_us: Histogram<u64>,
+    /// The number of failed requests.
+    pub(crate) errors: u64,
+    /// The error message of the first failed request.
+    pub(crate) first_error: Option<String>,
+    /// The actual duration of the measurement.
+    pub(crate) elapsed: Duration,
+    /// The CPU time that the server used during the measurement, in microseconds.
+    pub(crate) cpu_us: Option<u64>,
+}
+
+impl Measurement {
+    /// Returns the number of successful requests per second.
+    pub(crate) fn throughput_per_s(&self) -> f64 {
+        self.latency_us.len() as f64 / self.elapsed.as_secs_f64().max(f64::MIN_POSITIVE)
+    }
+
+    /// Returns the server CPU time per request in microseconds, counting failed requests too.
+    pub(crate) fn cpu_us_per_request(&self) -> Option<f64> {
+        let requests = self.latency_us.len() + self.errors;
+        self.cpu_us.filter(|_| requests > 0).map(|cpu_us| cpu_us as f64 / requests as f64)
+    }
+}
+
+const PHASE_WARMUP: u8 = 0;
+const PHASE_MEASURING: u8 = 1;
+const PHASE_FINISHED: u8 = 2;
+
+/// The state shared by all workers of a running workload.
+struct WorkloadRun<T> {
+    workload: Workload,
+    target: T,
+    recorder: Recorder,
+    phase: AtomicU8,
+    started_at: Instant,
+    /// The number of requests that workers have claimed from the open-loop schedule.
+    claimed_requests: AtomicU64,
+}
+
+impl Workload {
+    /// Creates a closed-loop workload with the concurrency, warm-up and duration in `args`.
+    pub(crate) fn new(args: &BenchArgs, mix: Mix, session_distribution: Arc<Zipf>) -> Self {
+        let BenchArgs { callers: concurrency, warmup, seconds, .. } = *args;
+        Self {
+            concurrency,
+            offered_rate_per_s: None,
+            warmup,
+            duration: Duration::from_secs(seconds),
+            mix,
+            session_distribution,
+        }
+    }
+
+    /// Runs the workload against `target`. `read_cpu_us` returns the server's cumulative CPU time in
+    /// microseconds.
+    pub(crate) async fn run<T: WorkloadTarget>(
+        &self,
+        target: T,
+        read_cpu_us: impl AsyncFn() -> Option<u64>,
+    ) -> Result<Measurement, CliError> {
+        let histogram_error = |error| CliError::Failed(format!("cannot create a histogram: {error}"));
+        let run = Arc::new(WorkloadRun {
+            workload: self.clone(),
+            target,
+            recorder: Recorder::new().map_err(histogram_error)?,
+            phase: AtomicU8::new(PHASE_WARMUP),
+            started_at: host::now(),
+            claimed_requests: AtomicU64::new(0),
+        });
+        let mut workers = JoinSet::new();
+        for worker_index in 0..self.concurrency as usize {
+            workers.spawn(run.clone().run_worker(worker_index));
+        }
+        tokio::time::sleep(self.warmup).await;
+        let cpu_before = read_cpu_us().await;
+        run.phase.store(PHASE_MEASURING, Ordering::Relaxed);
+        let measurement_start = host::now();
+        tokio::time::sleep(self.duration).await;
+        let elapsed = measurement_start.elapsed();
+        run.phase.store(PHASE_FINISHED, Ordering::Relaxed);
+        let cpu_after = read_cpu_us().await;
+        let drained = async { while workers.join_next().await.is_some() {} };
+        // Workers that are still waiting after the timeout are aborted when the `JoinSet` is dropped.
+        let _ = tokio::time::timeout(DRAIN_TIMEOUT, drained).await;
+        let recorded = run.recorder.merge_shards().map_err(histogram_error)?;
+        Ok(Measurement {
+            latency_us: recorded.latency_us,
+            errors: recorded.errors,
+            first_error: recorded.first_error,
+            elapsed,
+            cpu_us: cpu_before.zip(cpu_after).map(|(before, after)| after.saturating_sub(before)),
+        })
+    }
+
+    fn random_operation(&self, rng: &mut impl Rng, sequence_number: u64) -> Operation {
+        let draw = rng.random_range(0..self.mix.total().max(1));
+        let reads = u64::from(self.mix.reads);
+        let writes = u64::from(self.mix.writes);
+        let kind = match draw {
+            draw if draw < reads => OperationKind::Read,
+            draw if draw < reads + writes => OperationKind::Write,
+            _ => OperationKind::Touch,
+        };
+        Operation { kind, session_index: self.session_distribution.sample(rng), sequence_number }
+    }
+}
+
+impl<T: WorkloadTarget> WorkloadRun<T> {
+    async fn run_worker(self: Arc<Self>, caller: usize) {
+        let mut rng = host::new_rng();
+        for number in 0.. {
+            let scheduled_at = self.wait_for_next_send_time().await;
+            if self.phase.load(Ordering::Relaxed) == PHASE_FINISHED {
+                return;
+            }
+            let operation = self.workload.random_operation(&mut rng, number);
+            let outcome = self.target.execute(operation).await;
+            if self.phase.load(Ordering::Relaxed) == PHASE_MEASURING {
+                self.recorder.record(caller, scheduled_at.elapsed(), outcome);
+            } else if outcome.is_err() {
+                // Yield, so that a target that fails every request immediately cannot starve the timer that
+                // ends the phase.
+                tokio::task::yield_now().await;
+            }
+        }
+    }
+
+    /// Waits until the next request should be sent, and returns its scheduled time.
+    ///
+    /// An open loop's schedule does not depend on responses. If no worker is free, the request is sent late
+    /// and the delay counts as latency, which avoids coordinated omission.
+    async fn wait_for_next_send_time(&self) -> Instant {
+        let Some(rate) = self.workload.offered_rate_per_s else { return host::now() };
+        let number = self.claimed_requests.fetch_add(1, Ordering::Relaxed);
+        let scheduled_at = self.started_at + Duration::from_secs_f64(number as f64 / f64::from(rate));
+        tokio::time::sleep_until(scheduled_at).await;
+        scheduled_at
+    }
+}

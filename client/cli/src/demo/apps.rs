@@ -1,0 +1,81 @@
+//! The demo's example applications, one in each region.
+
+use std::time::Duration;
+
+use sojourn_client::{CausalToken, Changes, Client, Error, Session, SessionId};
+use sojourn_toolkit::cluster::{LocalCluster, connect_to_region};
+use sojourn_toolkit::error::CliError;
+
+const NAMESPACE: &str = "shop";
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// An example application that is connected to one region.
+pub(crate) struct App {
+    client: Client,
+}
+
+/// The demo's three applications, by region.
+pub(crate) struct RegionalApps {
+    /// The application in Europe.
+    pub(crate) eu: App,
+    /// The application in the United States.
+    pub(crate) us: App,
+    /// The application in Asia-Pacific.
+    pub(crate) ap: App,
+}
+
+impl RegionalApps {
+    /// Connects each application to the nodes of its region.
+    pub(crate) async fn connect(cluster: &LocalCluster) -> Result<Self, CliError> {
+        let app = async |region: &str| {
+            Ok::<_, CliError>(App {
+                client: connect_to_region(cluster.state(), Some(region), REQUEST_TIMEOUT).await?,
+            })
+        };
+        Ok(Self { eu: app("eu").await?, us: app("us").await?, ap: app("ap").await? })
+    }
+}
+
+impl App {
+    /// Creates a session, and returns its ID and causal token.
+    pub(crate) async fn create(&self, changes: Changes) -> Result<(SessionId, CausalToken), Error> {
+        let created = self.client.create(NAMESPACE).changes(changes).await?;
+        Ok((created.id, created.token))
+    }
+
+    /// Reads a session, waiting until it is at least as new as the causal token.
+    pub(crate) async fn read_after(&self, id: &SessionId, token: &CausalToken) -> Result<Session, Error> {
+        Ok(self.client.get(NAMESPACE, id).after(token).await?.session)
+    }
+
+    /// Reads a session as this region currently sees it.
+    pub(crate) async fn read(&self, id: &SessionId) -> Result<Session, Error> {
+        Ok(self.client.get(NAMESPACE, id).await?.session)
+    }
+
+    /// Applies `changes` to a session, and returns the write's causal token.
+    pub(crate) async fn write(&self, id: &SessionId, changes: Changes) -> Result<CausalToken, Error> {
+        Ok(self.client.update(NAMESPACE, id, changes).await?.token)
+    }
+
+    /// Applies `changes` to a session, and waits until the write is synced to disk.
+    pub(crate) async fn write_synced(&self, id: &SessionId, changes: Changes) -> Result<CausalToken, Error> {
+        let request = self.client.update(NAMESPACE, id, changes);
+        Ok(request.durability(sojourn_client::Durability::Synced).await?.token)
+    }
+
+    /// Touches a session, which extends its idle deadline.
+    pub(crate) async fn touch(&self, id: &SessionId) -> Result<(), Error> {
+        self.client.touch(NAMESPACE, id).await.map(|_| ())
+    }
+
+    /// Revokes a session with the reason "logout".
+    pub(crate) async fn log_out(&self, id: &SessionId) -> Result<(), Error> {
+        self.client.revoke(NAMESPACE, id, "logout").await.map(|_| ())
+    }
+}
+
+/// Returns "OK" for a successful result, and otherwise the error's reason code.
+pub(crate) fn result_code<T>(result: &Result<T, Error>) -> String {
+    result.as_ref().err().map_or_else(|| "OK".to_owned(), |error| error.reason().to_owned())
+}

@@ -1,0 +1,254 @@
+//! The steps of the demo scenario.
+
+use std::time::Duration;
+
+use sojourn_client::{Auth, Changes, Error, Session, SessionId, Value};
+use sojourn_toolkit::cluster::{LocalCluster, compare_digests};
+use sojourn_toolkit::error::CliError;
+use sojourn_toolkit::wan::LinkMode;
+
+use super::apps::{RegionalApps, result_code};
+use super::transcript::Transcript;
+
+/// How long the regions may take to converge after the network partition heals.
+const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(20);
+/// The name of the node that the demo kills and restarts.
+const NODE_TO_KILL: &str = "us-2";
+
+/// The IDs of the two sessions that the demo uses.
+struct DemoSessions {
+    /// The session that stays valid throughout the network partition.
+    surviving: SessionId,
+    /// The session that is revoked during the network partition.
+    revoked: SessionId,
+}
+
+/// Runs all steps of the demo in order.
+pub(crate) async fn run_scenario(
+    cluster: &LocalCluster,
+    apps: &RegionalApps,
+    transcript: &mut Transcript<'_>,
+) -> Result<(), CliError> {
+    let sessions = log_in_and_replicate(apps, transcript).await?;
+    isolate_eu(cluster, transcript)?;
+    write_on_both_sides(apps, &sessions.surviving, transcript).await?;
+    log_out_on_one_side(apps, &sessions.revoked, transcript).await?;
+    kill_and_restart_node(cluster, apps, &sessions.surviving, transcript).await?;
+    heal_and_converge(cluster, transcript).await?;
+    check_merged_session(apps, &sessions.surviving, transcript).await?;
+    check_revoked_session(apps, &sessions.revoked, transcript).await;
+    Ok(())
+}
+
+async fn log_in_and_replicate(
+    apps: &RegionalApps,
+    transcript: &mut Transcript<'_>,
+) -> Result<DemoSessions, CliError> {
+    transcript.start_step("Ada logs in to region eu and fills her cart");
+    let content = Changes::new()
+        .auth(Auth::new("ada").level(2).method("pwd").method("otp").role("customer"))
+        .set("theme", "dark")
+        .set("cart", Value::json(r#"{"tea":2}"#))
+        .add("visits", 1)
+        .add_member("tags", "new");
+    let (surviving, token) = apps.eu.create(content).await?;
+    let (revoked, revoked_token) =
+        apps.eu.create(Changes::new().auth(Auth::new("ada")).set("device", "phone")).await?;
+    for (region, app) in [("us", &apps.us), ("ap", &apps.ap)] {
+        let read = app.read_after(&surviving, &token).await?;
+        let fields = [
+            ("principal", "ada", read.principal().unwrap_or("nobody")),
+            ("theme", "dark", read.text("theme").unwrap_or("unset")),
+            ("cart", r#"{"tea":2}"#, read.text("cart").unwrap_or("unset")),
+        ];
+        for (name, expected, got) in fields {
+            transcript.check(&format!("{region} reads her {name}"), expected, got);
+        }
+        let level = read.auth.as_ref().map_or(0, |auth| auth.level);
+        transcript.check(&format!("{region} reads her assurance level"), 2, level);
+        transcript.check(&format!("{region} reads her visit counter"), 1, read.counter("visits"));
+        transcript.check(
+            &format!("{region} reads her tags"),
+            "new".into(),
+            format_set_members(&read, "tags"),
+        );
+        let second = app.read_after(&revoked, &revoked_token).await?;
+        transcript.check(
+            &format!("{region} reads her second session, on her phone"),
+            "phone",
+            second.text("device").unwrap_or("unset"),
+        );
+    }
+    Ok(DemoSessions { surviving, revoked })
+}
+
+fn isolate_eu(cluster: &LocalCluster, transcript: &mut Transcript<'_>) -> Result<(), CliError> {
+    transcript.start_step("Network partition: eu is isolated from us and ap");
+    for other_region in ["us", "ap"] {
+        cluster.links().set_link_mode("eu", other_region, false, LinkMode::Cut)?;
+    }
+    let cut = cluster.links().link_reports().iter().filter(|link| link.mode == LinkMode::Cut).count();
+    transcript.check("both links are cut in both directions", 4, cut);
+    Ok(())
+}
+
+async fn write_on_both_sides(
+    apps: &RegionalApps,
+    id: &SessionId,
+    transcript: &mut Transcript<'_>,
+) -> Result<(), CliError> {
+    transcript.start_step("Both sides of the partition keep writing to the same session");
+    let eu = Changes::new()
+        .set("language", "de")
+        .set("theme", "light")
+        .set("coupon", "eu10")
+        .add("visits", 2)
+        .add_member("tags", "vip");
+    let us = Changes::new()
+        .set("currency", "usd")
+        .set("theme", "blue")
+        .remove("cart")
+        .add("visits", 3)
+        .add_member("tags", "beta")
+        .remove_member("tags", "new");
+    transcript.check("eu accepts the write", "OK".into(), result_code(&apps.eu.write(id, eu).await));
+    transcript.check("us accepts the write", "OK".into(), result_code(&apps.us.write(id, us).await));
+    let in_eu = apps.eu.read(id).await?;
+    let in_us = apps.us.read(id).await?;
+    transcript.check("eu reads its own theme", "light", in_eu.text("theme").unwrap_or("unset"));
+    transcript.check("us reads its own theme", "blue", in_us.text("theme").unwrap_or("unset"));
+    transcript.check(
+        "eu cannot see the currency set in us",
+        "unset",
+        in_eu.text("currency").unwrap_or("unset"),
+    );
+    transcript.check(
+        "us cannot see the language set in eu",
+        "unset",
+        in_us.text("language").unwrap_or("unset"),
+    );
+    Ok(())
+}
+
+async fn log_out_on_one_side(
+    apps: &RegionalApps,
+    id: &SessionId,
+    transcript: &mut Transcript<'_>,
+) -> Result<(), CliError> {
+    transcript.start_step("Ada logs out of her phone in eu; the logout cannot reach us yet");
+    transcript.check("eu accepts the logout", "OK".into(), result_code(&apps.eu.log_out(id).await));
+    transcript.check(
+        "eu rejects the session immediately",
+        "SESSION_REVOKED".into(),
+        result_code(&apps.eu.read(id).await),
+    );
+    transcript.check("us still accepts a touch", "OK".into(), result_code(&apps.us.touch(id).await));
+    let later = apps.us.write(id, Changes::new().set("device", "tablet")).await;
+    transcript.check("us still accepts a write after the logout", "OK".into(), result_code(&later));
+    Ok(())
+}
+
+async fn kill_and_restart_node(
+    cluster: &LocalCluster,
+    apps: &RegionalApps,
+    id: &SessionId,
+    transcript: &mut Transcript<'_>,
+) -> Result<(), CliError> {
+    transcript.start_step(&format!("Node {NODE_TO_KILL} is killed with SIGKILL during the partition"));
+    let synced = apps.us.write_synced(id, Changes::new().set("note", "before the crash")).await;
+    transcript.check("us syncs a write to disk before the crash", "OK".into(), result_code(&synced));
+    let before = killed_node_incarnation(cluster).await;
+    cluster.kill_node(NODE_TO_KILL).await?;
+    let address = || Changes::new().set("address", "Main St 1");
+    let mut while_down = apps.us.write(id, address()).await;
+    // A write that was in flight when the node died may or may not have been applied, so the client library
+    // does not retry it at another node. The application can safely retry this one, because setting an
+    // attribute is idempotent.
+    if while_down.as_ref().is_err_and(Error::is_retryable) {
+        while_down = apps.us.write(id, address()).await;
+    }
+    transcript.check("us accepts writes while the node is down", "OK".into(), result_code(&while_down));
+    cluster.restart_node(NODE_TO_KILL).await?;
+    cluster.wait_until_node_ready(NODE_TO_KILL).await?;
+    let is_new = before > 0 && killed_node_incarnation(cluster).await > before;
+    transcript.check("the node restarts and rejoins with a higher incarnation number", true, is_new);
+    Ok(())
+}
+
+/// Returns the incarnation of `NODE_TO_KILL`, or 0 if that node does not respond.
+async fn killed_node_incarnation(cluster: &LocalCluster) -> u32 {
+    let views = cluster.fetch_node_views(false).await;
+    let victim = views.iter().find(|view| view.node.name == NODE_TO_KILL);
+    victim.and_then(|view| view.status.as_ref().ok()).map_or(0, |status| status.incarnation)
+}
+
+async fn heal_and_converge(cluster: &LocalCluster, transcript: &mut Transcript<'_>) -> Result<(), CliError> {
+    transcript.start_step("The partition heals");
+    let differing = compare_digests(&cluster.fetch_node_views(true).await).divergent_partitions.len();
+    transcript.check("the replicas had diverged during the partition", true, differing > 0);
+    let before = transcript.elapsed();
+    cluster.links().heal_all();
+    cluster.wait_for_convergence(CONVERGENCE_TIMEOUT).await;
+    let comparison = compare_digests(&cluster.fetch_node_views(true).await);
+    let verdict = if comparison.is_converged() { "equal".to_owned() } else { format!("{comparison:?}") };
+    transcript.check("all nine nodes converge to identical state", "equal".to_owned(), verdict);
+    let took = transcript.elapsed().saturating_sub(before);
+    transcript.print_note(&format!(
+        "compared the replicas of {} partitions, {} ms after the links were restored",
+        comparison.compared_partitions,
+        took.as_millis()
+    ));
+    Ok(())
+}
+
+async fn check_merged_session(
+    apps: &RegionalApps,
+    id: &SessionId,
+    transcript: &mut Transcript<'_>,
+) -> Result<(), CliError> {
+    transcript.start_step("Every region has the same merged session");
+    for (region, app) in [("eu", &apps.eu), ("us", &apps.us), ("ap", &apps.ap)] {
+        let session = app.read(id).await?;
+        let fields = [
+            ("language", "de", "set in eu"),
+            ("coupon", "eu10", "set in eu"),
+            ("currency", "usd", "set in us"),
+            ("theme", "blue", "set on both sides; the last writer wins"),
+            ("cart", "unset", "removed in us, unchanged in eu"),
+            ("note", "before the crash", "on disk before the crash"),
+            ("address", "Main St 1", "written while a node was down"),
+        ];
+        for (name, expected, explanation) in fields {
+            let got = session.text(name).unwrap_or("unset");
+            transcript.check(&format!("{region}: {name} is {expected:?} ({explanation})"), expected, got);
+        }
+        let visits = session.counter("visits");
+        transcript.check(
+            &format!("{region}: visits is 6 (1 initially, plus 2 in eu and 3 in us)"),
+            6,
+            visits,
+        );
+        let tags = format_set_members(&session, "tags");
+        transcript.check(
+            &format!("{region}: tags are beta,vip (each added on one side)"),
+            "beta,vip".into(),
+            tags,
+        );
+    }
+    Ok(())
+}
+
+async fn check_revoked_session(apps: &RegionalApps, id: &SessionId, transcript: &mut Transcript<'_>) {
+    transcript.start_step("The logout wins in every region, even over later writes");
+    for (region, app) in [("eu", &apps.eu), ("us", &apps.us), ("ap", &apps.ap)] {
+        let read = result_code(&app.read(id).await);
+        transcript.check(&format!("{region}: a read is rejected"), "SESSION_REVOKED".into(), read);
+        let write = result_code(&app.write(id, Changes::new().set("device", "laptop")).await);
+        transcript.check(&format!("{region}: a write is rejected"), "SESSION_REVOKED".into(), write);
+    }
+}
+
+fn format_set_members(session: &Session, set: &str) -> String {
+    let members = session.sets.get(set).into_iter().flatten();
+    members.map(|member| String::from_utf8_lossy(member).into_owned()).collect::<Vec<_>>().join(",")
+}

@@ -1,0 +1,107 @@
+//! Prints the demo's steps and records the results of its checks.
+
+use std::fmt::Display;
+use std::time::Duration;
+
+use serde::Serialize;
+use sojourn_toolkit::output::Output;
+use tokio::time::Instant;
+
+/// The result of one check in the demo.
+#[derive(Clone, Debug, Eq, PartialEq, Serialize)]
+pub(crate) struct CheckResult {
+    /// The title of the demo step that ran the check.
+    pub(crate) scene: String,
+    /// A description of the expected behavior.
+    pub(crate) name: String,
+    /// Whether the actual value equaled the expected value.
+    pub(crate) passed: bool,
+    /// The expected value, as text.
+    pub(crate) expected: String,
+    /// The actual value, as text.
+    pub(crate) got: String,
+    /// When the check ran, in milliseconds since the demo started.
+    pub(crate) at_ms: u64,
+}
+
+/// Prints the demo's steps and checks as they run, and collects the check results.
+pub(crate) struct Transcript<'a> {
+    output: &'a Output,
+    started_at: Instant,
+    current_step: String,
+    checks: Vec<CheckResult>,
+}
+
+impl<'a> Transcript<'a> {
+    /// Creates an empty transcript for a demo that began at `started`.
+    pub(crate) fn new(output: &'a Output, started_at: Instant) -> Self {
+        Self { output, started_at, current_step: String::new(), checks: Vec::new() }
+    }
+
+    /// Returns the time since the demo started.
+    pub(crate) fn elapsed(&self) -> Duration {
+        self.started_at.elapsed()
+    }
+
+    /// Starts a new step of the demo, and prints its title.
+    pub(crate) fn start_step(&mut self, title: &str) {
+        self.current_step = title.to_owned();
+        self.output.print_line("");
+        self.output.print_line(format!("[{:5.1} s] {title}", self.elapsed().as_secs_f64()));
+    }
+
+    /// Prints an informational line that is not a check.
+    pub(crate) fn print_note(&self, text: &str) {
+        self.output.print_line(format!("          · {text}"));
+    }
+
+    /// Checks that `actual` equals `expected`, and prints and records the result.
+    pub(crate) fn check<T: PartialEq + Display>(&mut self, name: &str, expected: T, actual: T) {
+        let check = CheckResult {
+            scene: self.current_step.clone(),
+            name: name.to_owned(),
+            passed: expected == actual,
+            expected: expected.to_string(),
+            got: actual.to_string(),
+            at_ms: u64::try_from(self.elapsed().as_millis()).unwrap_or(u64::MAX),
+        };
+        self.output.print_line(format_check(&check));
+        self.checks.push(check);
+    }
+
+    /// Returns the results of all checks so far.
+    pub(crate) fn checks(&self) -> &[CheckResult] {
+        &self.checks
+    }
+
+    /// Returns the number of checks that have failed.
+    pub(crate) fn failed_count(&self) -> usize {
+        self.checks.iter().filter(|check| !check.passed).count()
+    }
+}
+
+fn format_check(check: &CheckResult) -> String {
+    if check.passed {
+        return format!("          ✓ {}", check.name);
+    }
+    format!("          ✗ {}: expected {:?}, got {:?}", check.name, check.expected, check.got)
+}
+
+#[cfg(test)]
+mod tests {
+    use sojourn_toolkit::host;
+    use sojourn_toolkit::output::Format;
+
+    use super::*;
+
+    #[test]
+    fn failed_check_shows_expected_and_actual_values() {
+        let output = Output::new(Format::Json);
+        let mut transcript = Transcript::new(&output, host::now());
+        transcript.check("equal", 1, 1);
+        transcript.check("different", "a", "b");
+        assert_eq!(transcript.failed_count(), 1);
+        let failed = &transcript.checks()[1];
+        assert!(format_check(failed).contains("expected \"a\", got \"b\""), "{}", format_check(failed));
+    }
+}

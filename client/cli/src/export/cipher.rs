@@ -1,0 +1,87 @@
+//! Encrypts the chunks of an export file, so that any modification, reordering, removal or insertion is
+//! detected.
+//!
+//! The scheme is AES-256-GCM in the STREAM construction (Hoang, Reyhanitabar, Rogaway and Vizár, 2015). The
+//! nonce consists of the chunk's index and a flag for the last chunk. Each file has its own key, which is
+//! derived from the file's salt. Every chunk also authenticates the header.
+
+use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
+
+use super::error::ExportFileError;
+use super::key::ExportKey;
+
+const ENCRYPTION_KEY_CONTEXT: &[u8] = b"sojourn 2026-11 export file seal v1";
+const KEY_CHECK_CONTEXT: &[u8] = b"sojourn 2026-11 export file key check v1";
+
+/// The size of the authentication tag that encryption appends to each chunk.
+pub(super) const TAG_BYTES: usize = 16;
+
+/// Encrypts or decrypts the chunks of one export file, in order.
+pub(super) struct ChunkCipher {
+    key: LessSafeKey,
+    header_hash: [u8; 32],
+    next_chunk_index: u32,
+}
+
+/// Derives the check value in the file header, which distinguishes a wrong key from a corrupt file. The value
+/// does not reveal the key.
+pub(super) fn key_check_value(key: &ExportKey, salt: &[u8]) -> [u8; 16] {
+    let mut half = [0; 16];
+    half.copy_from_slice(&derive_subkey(key, KEY_CHECK_CONTEXT, salt)[..16]);
+    half
+}
+
+fn derive_subkey(key: &ExportKey, context: &[u8], salt: &[u8]) -> [u8; 32] {
+    let mut hasher = blake3::Hasher::new_keyed(&key.0);
+    hasher.update(context).update(&[0]).update(salt);
+    hasher.finalize().into()
+}
+
+impl ChunkCipher {
+    pub(super) fn new(key: &ExportKey, salt: &[u8], header: &[u8]) -> Result<Self, ExportFileError> {
+        let key = UnboundKey::new(&AES_256_GCM, &derive_subkey(key, ENCRYPTION_KEY_CONTEXT, salt));
+        let key = LessSafeKey::new(key.map_err(|_| ExportFileError::WrongKey)?);
+        Ok(Self { key, header_hash: blake3::hash(header).into(), next_chunk_index: 0 })
+    }
+
+    /// Encrypts the next chunk, and appends its authentication tag.
+    pub(super) fn encrypt(&mut self, mut chunk: Vec<u8>, is_last: bool) -> Result<Vec<u8>, ExportFileError> {
+        let nonce = self.nonce(is_last);
+        let result = self.key.seal_in_place_append_tag(nonce, Aad::from(self.header_hash), &mut chunk);
+        result.map_err(|_| ExportFileError::Corrupt)?;
+        self.advance()?;
+        Ok(chunk)
+    }
+
+    /// Authenticates and decrypts the next chunk.
+    pub(super) fn decrypt(&mut self, mut buffer: Vec<u8>, is_last: bool) -> Result<Vec<u8>, ExportFileError> {
+        // If the last chunk in the file decrypts as a non-final chunk, then it is intact and the file was
+        // truncated after it. Try this on a copy, because a failed decryption clobbers the buffer.
+        let is_truncated = is_last && {
+            let mut copy = buffer.clone();
+            self.key.open_in_place(self.nonce(false), Aad::from(self.header_hash), &mut copy).is_ok()
+        };
+        let plaintext = self.key.open_in_place(self.nonce(is_last), Aad::from(self.header_hash), &mut buffer);
+        let Ok(plaintext) = plaintext else {
+            return Err(if is_truncated { ExportFileError::Truncated } else { ExportFileError::Corrupt });
+        };
+        let length = plaintext.len();
+        buffer.truncate(length);
+        self.advance()?;
+        Ok(buffer)
+    }
+
+    fn nonce(&self, is_last: bool) -> Nonce {
+        let mut nonce = [0; NONCE_LEN];
+        nonce[NONCE_LEN - 5..NONCE_LEN - 1].copy_from_slice(&self.next_chunk_index.to_be_bytes());
+        nonce[NONCE_LEN - 1] = u8::from(is_last);
+        Nonce::assume_unique_for_key(nonce)
+    }
+
+    fn advance(&mut self) -> Result<(), ExportFileError> {
+        let too_long = ExportFileError::TooLong { limit: u32::MAX as usize, actual: usize::MAX };
+        // The index must not wrap around, because that would reuse a nonce.
+        self.next_chunk_index = self.next_chunk_index.checked_add(1).ok_or(too_long)?;
+        Ok(())
+    }
+}

@@ -1,0 +1,155 @@
+//! Waits for a membership change and shows its progress, until the change completes, times out or is
+//! interrupted.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use sojourn_client::cluster_types::{GetStatusResponse, Layout, Member, NodeState};
+use sojourn_toolkit::error::CliError;
+use sojourn_toolkit::host;
+use sojourn_toolkit::progress::Progress;
+use tokio::time::Instant;
+
+use super::MembershipCommand;
+use super::snapshot::{fetch_statuses, serving_replica_ids};
+
+/// How often the cluster is polled for progress.
+const POLL_INTERVAL: Duration = Duration::from_millis(300);
+
+/// Polls the cluster and shows progress while a membership change is running.
+pub(super) struct ChangeMonitor<'a> {
+    command: &'a MembershipCommand<'a>,
+    progress_line: Progress,
+    last_message: String,
+    started_at: Instant,
+}
+
+impl<'a> ChangeMonitor<'a> {
+    pub(super) fn new(command: &'a MembershipCommand<'a>) -> Self {
+        Self {
+            command,
+            progress_line: Progress::new(command.output),
+            last_message: String::new(),
+            started_at: host::now(),
+        }
+    }
+
+    /// Waits until rebalancing has finished and the `drained` nodes no longer serve any partition.
+    pub(super) async fn wait_for_rebalancing(mut self, drained: &[Member]) -> Result<(), CliError> {
+        loop {
+            // Ignore errors: a node that is restarting will respond to a later poll.
+            if let Ok(layout) = self.command.client.layout().await {
+                let serving_ids = serving_replica_ids(&layout);
+                let is_still_serving = drained.iter().any(|node| serving_ids.contains(&node.replica_id));
+                // The responding node may not have learned of the change yet, in which case its layout only
+                // looks finished.
+                let reflects_change = layout.epoch >= self.command.change_epoch.load(Ordering::Relaxed);
+                if layout.next_version == 0 && !is_still_serving && reflects_change {
+                    return Ok(());
+                }
+                let progress = self.describe_sync_progress(&layout).await;
+                self.show_progress(progress);
+            }
+            self.wait_for_next_poll().await?;
+        }
+    }
+
+    /// Waits until other replicas have confirmed that they have all data from the `drained` nodes.
+    pub(super) async fn wait_for_handover(mut self, drained: &[Member]) -> Result<(), CliError> {
+        loop {
+            let statuses = fetch_statuses(self.command.client, drained.iter(), false).await;
+            let open: Vec<String> = drained
+                .iter()
+                .filter_map(|node| describe_pending_handover(node, statuses.get(&node.replica_id)))
+                .collect();
+            if open.is_empty() {
+                return Ok(());
+            }
+            self.show_progress(open.join("; "));
+            self.wait_for_next_poll().await?;
+        }
+    }
+
+    /// Waits until the newest node called `name` has finished joining the cluster.
+    pub(super) async fn wait_for_join(mut self, name: &str) -> Result<(), CliError> {
+        loop {
+            let members =
+                self.command.client.members().await.map(|response| response.members).unwrap_or_default();
+            let newest = members.iter().rfind(|member| member.name == name);
+            match newest.map(Member::state) {
+                Some(NodeState::Active | NodeState::Draining) => return Ok(()),
+                Some(NodeState::Joining) => self.show_progress(format!("{name} is joining")),
+                _ => self.show_progress(format!(
+                    "waiting for {name} to join; start it with an empty data directory"
+                )),
+            }
+            self.wait_for_next_poll().await?;
+        }
+    }
+
+    async fn describe_sync_progress(&self, layout: &Layout) -> String {
+        let unsynced =
+            layout.nodes.iter().filter(|node| layout.unsynced_replica_ids.contains(&node.replica_id));
+        let unsynced: Vec<&Member> = unsynced.collect();
+        let statuses = fetch_statuses(self.command.client, unsynced.iter().copied(), false).await;
+        let describe_node = |node: &&Member| match statuses.get(&node.replica_id).map(|status| &status.sync) {
+            Some(Some(sync)) => {
+                format!(
+                    "{} has synced {} of {} partitions",
+                    node.name, sync.synced_partitions, sync.partitions
+                )
+            }
+            Some(None) => format!("{} is starting to sync", node.name),
+            None => format!("waiting for {}, which is unreachable", node.name),
+        };
+        if unsynced.is_empty() {
+            "waiting for the new partition layout".to_owned()
+        } else {
+            unsynced.iter().map(describe_node).collect::<Vec<_>>().join("; ")
+        }
+    }
+
+    /// Shows a progress message if it has changed. A terminal is updated in place; other outputs get a new
+    /// line.
+    fn show_progress(&mut self, text: String) {
+        if text != self.last_message {
+            if !self.command.output.is_interactive() {
+                self.command.output.print_note(&text);
+            }
+            self.progress_line.set_step(&text);
+            self.last_message = text;
+        }
+    }
+
+    /// Sleeps for `POLL_INTERVAL`. Fails on Ctrl-C, or once the `--wait` timeout has passed.
+    async fn wait_for_next_poll(&self) -> Result<(), CliError> {
+        let again = &self.command.resume_command;
+        tokio::select! {
+            _ = tokio::signal::ctrl_c() => {
+                let message = format!(
+                    "stopped waiting ({}); the change is still in progress, so run `{again}` to follow it",
+                    self.last_message
+                );
+                return Err(CliError::ChangeInProgress(message));
+            }
+            () = tokio::time::sleep(POLL_INTERVAL) => {}
+        }
+        match self.command.flags.wait {
+            Some(wait) if self.started_at.elapsed() >= wait => Err(CliError::ChangeInProgress(format!(
+                "not finished within {} s ({}); the change is still in progress, so run `{again}` to \
+                 follow it",
+                wait.as_secs(),
+                self.last_message
+            ))),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Describes why a node's handover is not finished, or returns `None` if it is.
+fn describe_pending_handover(node: &Member, status: Option<&GetStatusResponse>) -> Option<String> {
+    let Some(status) = status else { return Some(format!("{} is unreachable", node.name)) };
+    // Older releases do not report handover progress, so treat their handover as finished.
+    let open = status.handover.map_or(0, |handover| handover.unconfirmed_partitions);
+    (open > 0).then(|| format!("{} is handing over {open} partitions", node.name))
+}

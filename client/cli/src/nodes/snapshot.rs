@@ -1,0 +1,117 @@
+//! Collects the cluster's members and their statuses before a membership change.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures::future::join_all;
+use sojourn_client::Client;
+use sojourn_client::cluster_types::{GetStatusResponse, Layout, Member, NodeState};
+use sojourn_toolkit::error::CliError;
+
+/// The cluster's members, and the status of each member that responded.
+pub(super) struct ClusterSnapshot {
+    /// All members, including removed ones, ordered by replica ID.
+    pub(super) members: Vec<Member>,
+    /// The status and digests of each node that responded, by replica ID.
+    pub(super) statuses: BTreeMap<u32, GetStatusResponse>,
+}
+
+/// The amount of data in one or more partitions.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct DataSize {
+    pub(super) records: u64,
+    pub(super) bytes: u64,
+}
+
+impl ClusterSnapshot {
+    /// Fetches the member list, and then requests the status of all current members concurrently.
+    pub(super) async fn fetch(client: &Client) -> Result<Self, CliError> {
+        let members = client.members().await?.members;
+        let current_members = members.iter().filter(|member| member.state() != NodeState::Removed);
+        let statuses = fetch_statuses(client, current_members, true).await;
+        Ok(Self { members, statuses })
+    }
+
+    /// Returns the member called `name` that has not been removed, or a usage error if there is none.
+    pub(super) fn current_member(&self, name: &str) -> Result<&Member, CliError> {
+        let current_members = || self.members.iter().filter(|member| member.state() != NodeState::Removed);
+        current_members().find(|member| member.name == name).ok_or_else(|| {
+            let names: Vec<&str> = current_members().map(|member| member.name.as_str()).collect();
+            let removed = self.members.iter().any(|member| member.name == name);
+            let removed_hint = if removed { " (it was removed)" } else { "" };
+            CliError::Usage(format!(
+                "unknown node {name:?}{removed_hint}; available nodes: {}",
+                names.join(", ")
+            ))
+        })
+    }
+
+    /// Returns the newest member called `name`, even if it has been removed.
+    pub(super) fn newest_member(&self, name: &str) -> Result<&Member, CliError> {
+        let newest = self.members.iter().rfind(|member| member.name == name);
+        newest.map_or_else(|| self.current_member(name), Ok)
+    }
+
+    /// Returns the members in `region` that have not been removed.
+    pub(super) fn members_in_region(&self, region: &str) -> Vec<Member> {
+        let of_region = self.members.iter().filter(|member| member.region == region);
+        of_region.filter(|member| member.state() != NodeState::Removed).cloned().collect()
+    }
+
+    /// Returns a usage error if no current or removed member belongs to `region`.
+    pub(super) fn ensure_region_known(&self, region: &str) -> Result<(), CliError> {
+        let regions: BTreeSet<&str> = self.members.iter().map(|member| member.region.as_str()).collect();
+        if regions.contains(region) {
+            return Ok(());
+        }
+        let regions: Vec<&str> = regions.into_iter().collect();
+        Err(CliError::Usage(format!("unknown region {region:?}; available regions: {}", regions.join(", "))))
+    }
+
+    /// Returns whether `member` responded to the status request with its expected replica ID.
+    pub(super) fn is_reachable(&self, member: &Member) -> bool {
+        self.statuses.contains_key(&member.replica_id)
+    }
+
+    /// Returns the size of each partition, as the maximum that any of its replicas reports.
+    pub(super) fn partition_sizes(&self) -> BTreeMap<u32, DataSize> {
+        let mut sizes: BTreeMap<u32, DataSize> = BTreeMap::new();
+        for status in self.statuses.values() {
+            // Pad with zeros, so that the record counts are still used if a node reports no byte sizes.
+            let bytes = status.digest_bytes.iter().copied().chain(std::iter::repeat(0));
+            for (digest, bytes) in status.digests.iter().zip(bytes) {
+                let size = sizes.entry(digest.partition).or_default();
+                size.records = size.records.max(digest.records);
+                size.bytes = size.bytes.max(bytes);
+            }
+        }
+        sizes
+    }
+
+    /// Returns the name of the node with this replica ID, or a placeholder if there is none.
+    pub(super) fn node_name(&self, replica_id: u32) -> &str {
+        let member = self.members.iter().find(|member| member.replica_id == replica_id);
+        member.map_or("an unknown node", |member| member.name.as_str())
+    }
+}
+
+/// Requests the status of all `members` concurrently, and returns the results by replica ID. Omits nodes that
+/// do not respond, or that respond with a different replica ID.
+pub(super) async fn fetch_statuses<'a>(
+    client: &Client,
+    members: impl Iterator<Item = &'a Member>,
+    with_digests: bool,
+) -> BTreeMap<u32, GetStatusResponse> {
+    let fetch_status = async |member: &Member| {
+        let status = client.status(&member.address, with_digests).await.ok()?;
+        // A replacement node may be listening at the old member's address.
+        let is_expected_replica =
+            status.node.as_ref().is_some_and(|node| node.replica_id == member.replica_id);
+        is_expected_replica.then_some((member.replica_id, status))
+    };
+    join_all(members.map(fetch_status)).await.into_iter().flatten().collect()
+}
+
+/// Returns the IDs of the replicas that serve at least one partition in `layout`.
+pub(super) fn serving_replica_ids(layout: &Layout) -> BTreeSet<u32> {
+    layout.partitions.iter().flat_map(|partition| &partition.replica_ids).copied().collect()
+}

@@ -1,0 +1,173 @@
+//! Estimates resources from measured unit costs, which docs/deploy/sizing.md also lists. This module is pure:
+//! it uses no clock, randomness or I/O.
+
+/// The default number of replicas of each partition in a region.
+pub(super) const REPLICAS_PER_REGION: u64 = 3;
+
+/// The CPU time that a node spends on one read, in microseconds.
+const READ_CPU_US: f64 = 10.5;
+
+/// The CPU time of one write on the node that accepts it, in microseconds.
+const WRITE_CPU_US: f64 = 13.1;
+
+/// The CPU time of applying one replicated write on each other replica, in microseconds.
+const APPLY_CPU_US: f64 = 17.2;
+
+/// The cache memory used by a logged-in session and its principal record, excluding attribute names and
+/// values.
+const SESSION_MEMORY_OVERHEAD_BYTES: u64 = 394;
+
+/// The disk space used by a session, excluding attribute names and values.
+const SESSION_DISK_OVERHEAD_BYTES: u64 = 823;
+
+/// The bytes that an unbatched write sends to each other region, excluding the changed data.
+const WRITE_WAN_OVERHEAD_BYTES: u64 = 106;
+
+/// The highest acceptable CPU utilization of a node while another node in its region is down.
+const CPU_UTILIZATION_MAX: f64 = 0.6;
+
+/// The memory that a node needs for purposes other than sessions. Half of the remaining memory is available
+/// for the cache.
+const RESERVED_MEMORY_BYTES: u64 = 256 << 20;
+
+/// The number of copies of the data that must fit on disk. Compaction writes a new copy before it frees the
+/// old one.
+const DISK_COPIES: u64 = 2;
+
+/// The default size of the replication log on disk.
+const LOG_BYTES: u64 = 256 << 20;
+
+/// The largest number of nodes per region that an estimate considers.
+const NODES_MAX: u64 = 1_000;
+
+/// The data volume and request rates that a cluster must handle.
+pub(super) struct ExpectedWorkload {
+    pub(super) sessions: u64,
+    pub(super) session_bytes: u64,
+    /// Reads per second in each region.
+    pub(super) reads_per_s: u64,
+    /// Writes per second in each region.
+    pub(super) writes_per_s: u64,
+    pub(super) write_bytes: u64,
+    pub(super) regions: u64,
+}
+
+/// The hardware of one node.
+pub(super) struct MachineSpec {
+    pub(super) cores: u64,
+    pub(super) memory_bytes: u64,
+}
+
+/// The estimated number of nodes and resource usage for each region.
+#[derive(Debug, PartialEq)]
+pub(super) struct SizingEstimate {
+    pub(super) nodes: u64,
+    /// The CPU utilization of each node while one node of the region is down, as a fraction of its cores.
+    pub(super) cpu_utilization: f64,
+    /// The cache memory that each node needs for sessions, in bytes.
+    pub(super) cache_bytes: u64,
+    pub(super) disk_bytes: u64,
+    /// The traffic from one region to all other regions combined, in bytes per second.
+    pub(super) wan_bytes_per_s: u64,
+}
+
+/// Returns the estimate with the fewest nodes that can handle the workload, or `None` if it needs more than
+/// `NODES_MAX` per region.
+pub(super) fn estimate_smallest_cluster(
+    workload: &ExpectedWorkload,
+    machine: &MachineSpec,
+) -> Option<SizingEstimate> {
+    let record_bytes_max = machine.memory_bytes.saturating_sub(RESERVED_MEMORY_BYTES) / 2;
+    let fits = |plan: &SizingEstimate| {
+        plan.cpu_utilization <= CPU_UTILIZATION_MAX && plan.cache_bytes <= record_bytes_max
+    };
+    (REPLICAS_PER_REGION..=NODES_MAX)
+        .map(|nodes| estimate_for_node_count(nodes, workload, machine))
+        .find(fits)
+}
+
+fn estimate_for_node_count(nodes: u64, workload: &ExpectedWorkload, machine: &MachineSpec) -> SizingEstimate {
+    // All regions have the same write rate, so a region's replicas apply every region's writes. Subtract the
+    // replica that accepts each local write, which `WRITE_CPU_US` covers.
+    let applied = workload.writes_per_s as f64 * (workload.regions * REPLICAS_PER_REGION - 1) as f64;
+    let cpu_us = workload.reads_per_s as f64 * READ_CPU_US
+        + workload.writes_per_s as f64 * WRITE_CPU_US
+        + applied * APPLY_CPU_US;
+    let bytes_per_node = |overhead_bytes: u64| {
+        let region_bytes = u128::from(workload.sessions)
+            * u128::from(workload.session_bytes.saturating_add(overhead_bytes))
+            * u128::from(REPLICAS_PER_REGION);
+        u64::try_from(region_bytes.div_ceil(nodes.into())).unwrap_or(u64::MAX)
+    };
+    let wan =
+        workload.writes_per_s.saturating_mul(workload.write_bytes.saturating_add(WRITE_WAN_OVERHEAD_BYTES));
+    SizingEstimate {
+        nodes,
+        cpu_utilization: cpu_us / 1e6 / ((nodes - 1) * machine.cores) as f64,
+        cache_bytes: bytes_per_node(SESSION_MEMORY_OVERHEAD_BYTES),
+        disk_bytes: bytes_per_node(SESSION_DISK_OVERHEAD_BYTES)
+            .saturating_mul(DISK_COPIES)
+            .saturating_add(LOG_BYTES),
+        wan_bytes_per_s: wan.saturating_mul(workload.regions - 1),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MACHINE: MachineSpec = MachineSpec { cores: 4, memory_bytes: 16 << 30 };
+
+    fn three_region_workload(sessions: u64, reads_per_s: u64, writes_per_s: u64) -> ExpectedWorkload {
+        ExpectedWorkload {
+            sessions,
+            session_bytes: 512,
+            reads_per_s,
+            writes_per_s,
+            write_bytes: 20,
+            regions: 3,
+        }
+    }
+
+    #[test]
+    fn node_count_is_set_by_replicas_memory_or_cpu() {
+        let small = estimate_smallest_cluster(&three_region_workload(100_000, 1_000, 100), &MACHINE).unwrap();
+        assert_eq!((small.nodes, small.cache_bytes), (3, 100_000 * 906));
+        assert_eq!(small.wan_bytes_per_s, 100 * 126 * 2);
+        let by_memory =
+            estimate_smallest_cluster(&three_region_workload(100_000_000, 1_000, 100), &MACHINE).unwrap();
+        assert!(by_memory.nodes > 20 && by_memory.cache_bytes <= 8 << 30, "{by_memory:?}");
+        let by_cpu =
+            estimate_smallest_cluster(&three_region_workload(100_000, 1_000_000, 100), &MACHINE).unwrap();
+        assert!(by_cpu.nodes > 5 && by_cpu.cpu_utilization <= 0.6, "{by_cpu:?}");
+    }
+
+    #[test]
+    fn returns_none_if_no_node_count_is_enough() {
+        assert_eq!(
+            estimate_smallest_cluster(&three_region_workload(u64::MAX, u64::MAX, u64::MAX), &MACHINE),
+            None
+        );
+        assert_eq!(
+            estimate_smallest_cluster(
+                &three_region_workload(1, 1, 1),
+                &MachineSpec { cores: 1, memory_bytes: 0 }
+            ),
+            None
+        );
+    }
+
+    #[test]
+    fn sizing_docs_list_the_same_unit_costs() {
+        let page = sojourn_docs::Page::read("docs/deploy/sizing.md").unwrap();
+        let documented: Vec<f64> = page
+            .table_rows("Unit costs")
+            .iter()
+            .filter_map(|row| row[1].split(' ').next()?.parse().ok())
+            .collect();
+        let byte_costs =
+            [SESSION_MEMORY_OVERHEAD_BYTES, SESSION_DISK_OVERHEAD_BYTES, WRITE_WAN_OVERHEAD_BYTES]
+                .map(|bytes| bytes as f64);
+        assert_eq!(documented, [[READ_CPU_US, WRITE_CPU_US, APPLY_CPU_US], byte_costs].concat());
+    }
+}

@@ -1,0 +1,74 @@
+//! Tests a node that stops responding without closing its connections, as in a network partition.
+
+use std::future::IntoFuture;
+use std::process::Command;
+use std::time::Duration;
+
+use futures::future::join_all;
+use sojourn_client::{Changes, Client};
+
+use crate::harness::{Cluster, WAIT_TIMEOUT};
+
+/// A timeout far longer than the test, so that no request fails over because it timed out.
+const VERY_LONG_TIMEOUT_MS: u32 = 10 * 60 * 1_000;
+
+/// How long the client library takes to detect a dead connection: five seconds until it pings, plus five for
+/// the response.
+const PING_TIMEOUT: Duration = Duration::from_secs(10);
+
+fn signal_node(cluster: &Cluster, node: &str, signal: &str) {
+    let listed = cluster.cli(&["node", "list"]);
+    let listed: serde_json::Value = serde_json::from_slice(&listed.stdout).unwrap();
+    let nodes = listed.as_array().unwrap();
+    let pid = nodes.iter().find(|entry| entry["name"] == node).unwrap()["pid"].as_u64().unwrap();
+    let sent = Command::new("kill").args([signal, &pid.to_string()]).status().unwrap();
+    assert!(sent.success());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn unresponsive_node_does_not_block_requests_that_others_can_serve() {
+    let cluster = Cluster::start("eu", 3);
+    let mut config = cluster.client_config("eu");
+    (config.attempt_timeout_ms, config.request_timeout_ms) = (VERY_LONG_TIMEOUT_MS, VERY_LONG_TIMEOUT_MS);
+    let client = Client::connect(config).await.unwrap();
+    let mut ids = Vec::new();
+    for _ in 0..30 {
+        ids.push(client.create("shop").await.unwrap().id);
+    }
+    signal_node(&cluster, "eu-2", "-STOP");
+    // The reads must finish before `PING_TIMEOUT`, after which the client would drop the connection and fail
+    // over anyway.
+    let reads = join_all(ids.iter().map(|id| client.get("shop", id).into_future()));
+    let read = tokio::time::timeout(PING_TIMEOUT - Duration::from_secs(2), reads).await;
+    if read.is_err() {
+        signal_node(&cluster, "eu-2", "-CONT");
+    }
+    assert!(read.expect("reads wait for the silent node").iter().all(Result::is_ok));
+    let requests = async {
+        for id in &ids {
+            client.touch("shop", id).await.unwrap();
+            client.create("shop").await.unwrap();
+        }
+        // By now the client knows that the node is unresponsive, and sends it no writes that are unsafe to
+        // retry.
+        for id in &ids {
+            client.update("shop", id, Changes::new().add("visits", 1)).await.unwrap();
+        }
+    };
+    let completed = tokio::time::timeout(WAIT_TIMEOUT - Duration::from_secs(10), requests).await;
+    signal_node(&cluster, "eu-2", "-CONT");
+    assert!(completed.is_ok(), "a call waits for the silent node");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn node_waiting_for_lookup_is_not_marked_unresponsive() {
+    let cluster = Cluster::start("eu,us", 1);
+    let eu = cluster.client("eu").await;
+    let us = cluster.client("us").await;
+    let local_replica_id = eu.create("shop").await.unwrap().replica_id;
+    cluster.isolate("eu");
+    let remote_session = us.create("shop").await.unwrap().id;
+    // The `eu` node waits for its lookup in `us` before it responds. The client can reach `us` directly.
+    eu.get("shop", &remote_session).await.unwrap();
+    assert_eq!(eu.create("shop").await.unwrap().replica_id, local_replica_id, "its own region answers");
+}

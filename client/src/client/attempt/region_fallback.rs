@@ -1,0 +1,43 @@
+//! Falls back to another region when a node cannot look up a session because of a network partition.
+
+use std::sync::Arc;
+
+use sojourn_proto::session::v1::pipeline_reply::Reply;
+
+use super::RoutedRequest;
+use crate::client::node::NodePool;
+use crate::error::Error;
+use crate::retry::AttemptError;
+
+impl RoutedRequest<'_> {
+    /// Resends the request to a healthy node in a region that the responding node could not reach. Returns
+    /// the original `error` if there is no such node, or if that attempt fails with a retryable error.
+    ///
+    /// This is one extra attempt after a final response, and not a failover. Any error that it returns is
+    /// final.
+    pub(super) async fn try_unreached_region(&self, error: Error) -> Result<Reply, AttemptError> {
+        let Some(node) = self.find_node_in_unreached_region(&error) else {
+            return Err(AttemptError::Final(error));
+        };
+        self.inner.attempt_at_node(&node, None, &self.request, self.settings).await.map_err(|attempt_error| {
+            match attempt_error {
+                AttemptError::Final(remote_error) | AttemptError::OutcomeUnknown(remote_error, _) => {
+                    AttemptError::Final(remote_error)
+                }
+                AttemptError::Retryable(_) => AttemptError::Final(error),
+            }
+        })
+    }
+
+    fn find_node_in_unreached_region(&self, error: &Error) -> Option<Arc<NodePool>> {
+        let Error::NotYet(details) = error else { return None };
+        let unreached_regions: Vec<&str> = details.metadata.get("unasked_regions")?.split(',').collect();
+        let routes = &self.routes;
+        let inner = self.inner;
+        let order = routes.table.nodes_by_preference(self.target, inner.next_round_robin_offset());
+        let is_candidate = |node: &&Arc<NodePool>| {
+            unreached_regions.contains(&&*node.identity.region) && node.health.is_usable(|| inner.uptime())
+        };
+        order.filter_map(|index| routes.nodes.get(index)).find(is_candidate).cloned()
+    }
+}

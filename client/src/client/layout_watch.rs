@@ -1,0 +1,174 @@
+//! Fetches the partition layout at startup, and keeps it up to date in the background.
+
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use sojourn_proto::cluster::v1::cluster_service_client::ClusterServiceClient;
+use sojourn_proto::cluster::v1::{GetLayoutRequest, GetStatusRequest, Layout, WatchLayoutRequest};
+use tokio::sync::oneshot;
+use tonic::transport::Channel;
+
+use super::ClientInner;
+use super::routes::Routes;
+use crate::config::ClientConfig;
+use crate::error::{Error, from_unary_failure};
+use crate::retry::{AttemptError, Backoff, RetryLimits, run_with_retries, try_each_node};
+use crate::routing::{NodeIdentity, RouteTarget};
+use crate::runtime::{self, Environment};
+use crate::transport::Dialer;
+
+/// The maximum backoff before reconnecting a failed layout watch, in milliseconds.
+const RECONNECT_BACKOFF_MS_MAX: u32 = 5_000;
+
+/// The layout from the first endpoint that responded, and the region that the client will prefer.
+pub(super) struct InitialLayout {
+    pub(super) layout: Layout,
+    pub(super) region: String,
+}
+
+/// Tries the endpoints in order until one returns a layout. Repeats with backoff until `request_timeout_ms`
+/// has passed.
+pub(super) async fn fetch_initial_layout(
+    config: &ClientConfig,
+    environment: &Environment,
+    dialer: &Dialer,
+) -> Result<InitialLayout, Error> {
+    let channels: Vec<Channel> = config.endpoints.iter().map(|seed| dialer.channel(seed, None)).collect();
+    let deadline = runtime::now() + Duration::from_millis(config.request_timeout_ms.into());
+    let try_endpoint = |channel| async move {
+        let response = fetch_layout_from_seed(channel, config.region.as_deref(), config.message_bytes_max);
+        let attempt_deadline = runtime::now() + Duration::from_millis(config.connect_timeout_ms.into());
+        let result = tokio::time::timeout_at(deadline.min(attempt_deadline), response).await;
+        result.unwrap_or(Err(Error::DeadlineExceeded)).map_err(AttemptError::classify_endpoint)
+    };
+    let rounds = RetryLimits {
+        attempts_max: u32::MAX,
+        deadline: Some(deadline),
+        backoff: Some(Backoff::new(config, config.backoff_max_ms, environment)),
+    };
+    let mut round = |_| {
+        let response = try_each_node(channels.clone(), Some(deadline), try_endpoint);
+        async { response.await.map_err(AttemptError::classify_endpoint) }
+    };
+    run_with_retries(rounds, &mut round).await
+}
+
+async fn fetch_layout_from_seed(
+    channel: Channel,
+    region: Option<&str>,
+    message_bytes_max: usize,
+) -> Result<InitialLayout, Error> {
+    let mut client = ClusterServiceClient::new(channel).max_decoding_message_size(message_bytes_max);
+    let layout =
+        client.get_layout(GetLayoutRequest {}).await.map_err(|status| from_unary_failure(&status))?;
+    let (headers, layout, _) = layout.into_parts();
+    if layout.nodes.is_empty() {
+        return Err(Error::unavailable("the cluster has no active nodes yet"));
+    }
+    if let Some(region) = region.or_else(|| headers.get(sojourn_proto::metadata::REGION)?.to_str().ok()) {
+        return Ok(InitialLayout { layout, region: region.to_owned() });
+    }
+    // Nodes of earlier releases report their region only here, which needs the role `operate`.
+    let status =
+        client.get_status(GetStatusRequest::default()).await.map_err(|status| from_unary_failure(&status))?;
+    let region = status.into_inner().node.map(|node| node.region);
+    let region = region.ok_or_else(|| Error::protocol("the GetStatus response has no node field"))?;
+    Ok(InitialLayout { layout, region })
+}
+
+/// Keeps the client's layout up to date until the last clone of the client is dropped.
+pub(super) async fn watch_layout_until_shutdown(
+    client: Weak<ClientInner>,
+    shutdown_rx: oneshot::Receiver<()>,
+) {
+    tokio::select! {
+        _ = shutdown_rx => {}
+        () = watch_and_reconnect(&client) => {}
+    }
+}
+
+async fn watch_and_reconnect(client: &Weak<ClientInner>) {
+    let mut watcher = LayoutWatcher::default();
+    while let Some(delay) = watcher.watch_once(client).await {
+        tokio::time::sleep(delay).await;
+    }
+}
+
+/// The layout watch's failover state, which decides which node or endpoint to watch next.
+#[derive(Default)]
+struct LayoutWatcher {
+    /// The indexes of nodes that are skipped until all others have been tried. Otherwise the client would
+    /// keep retrying the nodes in its own region, even if they are permanently gone.
+    tried_nodes: Vec<usize>,
+    /// The number of failed attempts since the last layout was received.
+    failures: u32,
+    /// True if every node in the current layout has been tried, and none has sent a layout.
+    all_nodes_unreachable: bool,
+}
+
+impl LayoutWatcher {
+    /// Watches one node's layout until the stream fails, and returns the delay before the next attempt.
+    /// Returns `None` if the client was dropped.
+    async fn watch_once(&mut self, client: &Weak<ClientInner>) -> Option<Duration> {
+        let (mut cluster, watched_node, limit) = {
+            let inner = client.upgrade()?;
+            let (channel, watched_node) = self.choose_next_server(&inner)?;
+            let limit = Duration::from_millis(inner.config.request_timeout_ms.into());
+            (inner.cluster_client_from_channel(channel), watched_node, limit)
+        };
+        // Count the attempt as failed in advance. Receiving a layout resets the count.
+        self.failures = self.failures.saturating_add(1);
+        let watch = tokio::time::timeout(limit, cluster.watch_layout(WatchLayoutRequest {})).await;
+        if let Ok(Ok(response)) = watch {
+            let mut layouts = response.into_inner();
+            while let Ok(Some(layout)) = layouts.message().await {
+                let inner = client.upgrade()?;
+                install_layout(&inner, &layout, self.all_nodes_unreachable);
+                // Node indexes can change with each layout, so look the watched node up again.
+                let index = watched_node.as_ref().and_then(|node| inner.routes().table.index_of(node));
+                *self = Self { tried_nodes: index.into_iter().collect(), ..Self::default() };
+            }
+        }
+        let inner = client.upgrade()?;
+        if self.tried_nodes.len() >= inner.routes().nodes.len() {
+            (self.tried_nodes, self.all_nodes_unreachable) = (Vec::new(), self.failures > 0);
+        }
+        Some(inner.backoff(RECONNECT_BACKOFF_MS_MAX).delay_after(self.failures.max(1)))
+    }
+
+    /// Chooses the next server to watch, alternating between layout nodes and configured endpoints after each
+    /// failure.
+    ///
+    /// The endpoints are needed because all nodes may have moved to new addresses, which the endpoints' host
+    /// names still resolve to.
+    fn choose_next_server(&mut self, inner: &ClientInner) -> Option<(Channel, Option<NodeIdentity>)> {
+        let endpoints = &inner.config.endpoints;
+        let attempt = usize::try_from(self.failures).ok()?;
+        if attempt % 2 == 1 {
+            let endpoint = endpoints.get((attempt / 2).checked_rem(endpoints.len())?)?;
+            return Some((inner.dialer.channel(endpoint, None), None));
+        }
+        let routes = inner.routes();
+        let failures = |node: &super::node::NodePool| node.health.routing_penalty(true, || inner.uptime());
+        let (index, node) = routes.choose_node(
+            RouteTarget::AnyNode,
+            inner.next_round_robin_offset(),
+            &self.tried_nodes,
+            failures,
+        )?;
+        self.tried_nodes.push(index);
+        Some((node.channel()?, Some(node.identity.clone())))
+    }
+}
+
+/// Installs `layout` if it is newer than the current one. If all known nodes are unreachable, installs it
+/// even if it is not newer, because the current layout is useless. Always ignores a layout without nodes.
+fn install_layout(inner: &ClientInner, layout: &Layout, all_nodes_unreachable: bool) {
+    let current: Arc<Routes> = inner.routes();
+    let is_newer = (layout.version, layout.epoch) > (current.table.version, current.table.epoch);
+    if layout.nodes.is_empty() || !is_newer && !all_nodes_unreachable {
+        return;
+    }
+    tracing::debug!(version = layout.version, nodes = layout.nodes.len(), "layout changed");
+    inner.set_routes(Routes::new(layout, &inner.region, &current, &inner.dialer, &inner.config));
+}

@@ -1,0 +1,117 @@
+//! Classifies a failed attempt to decide whether the request may be retried.
+
+use crate::error::Error;
+
+/// The error from one attempt, classified by whether a retry is useful and safe.
+#[derive(Debug)]
+pub(crate) enum AttemptError {
+    /// The request is invalid or the node's response is definitive, so a retry would not help.
+    Final(Error),
+    /// The node failed, and the request either had no effect or is safe to repeat.
+    Retryable(Error),
+    /// The node failed, and a write may have been applied. The number is the incarnation of the node that
+    /// received the write, if known.
+    OutcomeUnknown(Error, Option<u32>),
+}
+
+/// How informative an error is for the caller, from least to most.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum ErrorPriority {
+    /// No response arrived in time.
+    Timeout,
+    /// The attempt failed without a reason from the node, usually because the connection broke.
+    ConnectionFailed,
+    /// The node reported why it did not execute the request.
+    RejectedWithReason,
+    /// A write may have been applied. A later failure must not hide this from the caller.
+    OutcomeUnknown,
+    /// The node gave a definitive response.
+    Final,
+}
+
+impl AttemptError {
+    /// Classifies an error from a request that is always safe to repeat, such as a read.
+    pub(crate) fn classify(error: Error) -> Self {
+        if is_node_failure(&error) { Self::Retryable(error) } else { Self::Final(error) }
+    }
+
+    /// Classifies an error from a write, and preserves the fact that the write may have been applied.
+    /// `incarnation` belongs to the node that received the write.
+    pub(crate) fn classify_write(error: Error, incarnation: Option<u32>) -> Self {
+        if may_have_been_applied(&error) {
+            Self::classify_unanswered_write(error, incarnation)
+        } else {
+            Self::classify(error)
+        }
+    }
+
+    /// Classifies an error from a write that was sent but got no response.
+    pub(crate) fn classify_unanswered_write(error: Error, incarnation: Option<u32>) -> Self {
+        match Self::classify(error) {
+            Self::Retryable(error) => Self::OutcomeUnknown(error, incarnation),
+            other => other,
+        }
+    }
+
+    /// Classifies an error from a configured endpoint. Only a rejection of the request or the client is
+    /// final. After any other error, the endpoint's host name may point to a server that is not a node.
+    pub(crate) fn classify_endpoint(error: Error) -> Self {
+        if is_permanent_rejection(&error) { Self::Final(error) } else { Self::Retryable(error) }
+    }
+
+    /// Returns the final error for a layout that has no node to send the request to.
+    pub(crate) fn no_active_nodes() -> Self {
+        Self::Final(Error::unavailable("the layout has no active nodes"))
+    }
+
+    pub(super) fn into_error(self) -> Error {
+        let (Self::Final(error) | Self::Retryable(error) | Self::OutcomeUnknown(error, _)) = self;
+        error
+    }
+
+    pub(super) fn priority(&self) -> ErrorPriority {
+        match self {
+            Self::Final(_) => ErrorPriority::Final,
+            Self::OutcomeUnknown(..) => ErrorPriority::OutcomeUnknown,
+            Self::Retryable(Error::DeadlineExceeded) => ErrorPriority::Timeout,
+            Self::Retryable(error) if has_reason(error) => ErrorPriority::RejectedWithReason,
+            Self::Retryable(_) => ErrorPriority::ConnectionFailed,
+        }
+    }
+}
+
+/// Returns true if the request or the client was rejected for a reason that applies at every node.
+pub(crate) fn is_permanent_rejection(error: &Error) -> bool {
+    matches!(
+        error,
+        Error::InvalidArgument(_) | Error::LimitExceeded(_) | Error::PermissionDenied(_) | Error::Config(_)
+    )
+}
+
+/// Returns true if the node or its connection caused the failure, so that another node may succeed.
+fn is_node_failure(error: &Error) -> bool {
+    error.is_retryable() || is_outcome_unknown(error)
+}
+
+fn may_have_been_applied(error: &Error) -> bool {
+    // `Unavailable` without a reason means that the connection failed, possibly after the node received the
+    // request.
+    is_outcome_unknown(error) || matches!(error, Error::Unavailable(_)) && !has_reason(error)
+}
+
+/// Returns true if the request timed out, the node's disk failed, or the node itself reports the outcome as
+/// unknown.
+fn is_outcome_unknown(error: &Error) -> bool {
+    // These errors report how many replicas responded, so their outcome is known.
+    if matches!(error, Error::Partial(_) | Error::ConsistencyNotReached(_)) {
+        return false;
+    }
+    let applied = error.details().and_then(|details| details.metadata.get("applied"));
+    matches!(error, Error::DeadlineExceeded)
+        || error.reason() == "STORE_FAILED"
+        || applied.is_some_and(|applied| applied == "unknown")
+}
+
+fn has_reason(error: &Error) -> bool {
+    error.details().is_some_and(|details| !details.reason.is_empty())
+}

@@ -1,0 +1,58 @@
+//! Retry limits: the number of attempts, the deadline and the backoff.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::backoff;
+use crate::config::ClientConfig;
+use crate::runtime::{self, Environment};
+
+/// The limits after which a request fails, even though another attempt might succeed.
+#[derive(Clone, Copy)]
+pub(crate) struct RetryLimits<'c> {
+    /// The maximum number of attempts, including the first.
+    pub(crate) attempts_max: u32,
+    /// The deadline for the whole request, or `None` if only the individual attempts have timeouts.
+    pub(crate) deadline: Option<Instant>,
+    /// The backoff between attempts, or `None` if each node is tried only once. One node's failure is no
+    /// reason to delay a request to another.
+    pub(crate) backoff: Option<Backoff<'c>>,
+}
+
+impl RetryLimits<'_> {
+    /// Waits for the backoff after a failed attempt, and returns true. Returns false immediately if no
+    /// further attempt is allowed.
+    pub(super) async fn wait_for_retry(&self, attempt: u32) -> bool {
+        let delay = self.backoff.map_or(Duration::ZERO, |backoff| backoff.delay_after(attempt));
+        let would_miss_deadline = |deadline| runtime::now() + delay >= deadline;
+        if attempt >= self.attempts_max || self.deadline.is_some_and(would_miss_deadline) {
+            return false;
+        }
+        if !delay.is_zero() {
+            tokio::time::sleep(delay).await;
+        }
+        true
+    }
+}
+
+/// Exponential backoff with jitter between attempts.
+#[derive(Clone, Copy)]
+pub(crate) struct Backoff<'c> {
+    base_ms: u32,
+    max_ms: u32,
+    environment: &'c Environment,
+}
+
+impl<'c> Backoff<'c> {
+    /// Creates a backoff that starts at the configured `backoff_base_ms` and grows up to `max_ms`.
+    pub(crate) fn new(config: &ClientConfig, max_ms: u32, environment: &'c Environment) -> Self {
+        let base_ms = config.backoff_base_ms;
+        Self { base_ms, max_ms: max_ms.max(base_ms), environment }
+    }
+
+    /// Returns the delay after the given failed attempt, counted from 1.
+    pub(crate) fn delay_after(&self, attempt: u32) -> Duration {
+        backoff::jittered_delay(attempt, self.base_ms, self.max_ms, self.environment.random_fraction())
+    }
+}

@@ -1,0 +1,100 @@
+//! Decides whether to retry a failed request at another node, and which error to return.
+//!
+//! The same rule applies to every request. The client makes another attempt as long as:
+//!
+//! 1. the node caused the failure, and not the request (see [`AttemptError`]);
+//! 2. the maximum number of attempts has not been reached; and
+//! 3. the next attempt would start before the deadline (see [`Limits`] for both limits).
+//!
+//! Otherwise the request fails with the most informative error from all of its attempts.
+
+mod attempt_error;
+mod limits;
+#[cfg(test)]
+mod tests;
+
+use tokio::time::Instant;
+
+pub(crate) use attempt_error::{AttemptError, is_permanent_rejection};
+pub(crate) use limits::{Backoff, RetryLimits};
+
+use crate::error::Error;
+
+/// A request that can be attempted at one node after another. A closure that takes the attempt number also
+/// implements this trait.
+pub(crate) trait RetryableRequest {
+    /// The result of a successful attempt.
+    type Answer;
+
+    /// Chooses a node and sends the request to it. Attempts are numbered from 1.
+    fn attempt(&mut self, number: u32) -> impl Future<Output = Result<Self::Answer, AttemptError>> + Send;
+}
+
+impl<Ask, Asked, Answer> RetryableRequest for Ask
+where
+    Ask: FnMut(u32) -> Asked,
+    Asked: Future<Output = Result<Answer, AttemptError>> + Send,
+{
+    type Answer = Answer;
+
+    fn attempt(&mut self, number: u32) -> impl Future<Output = Result<Answer, AttemptError>> + Send {
+        self(number)
+    }
+}
+
+/// Makes attempts until one succeeds, an error is final, or a limit is reached.
+///
+/// # Errors
+/// Returns a [`AttemptError::Final`] error immediately. Otherwise returns the most informative error, in this
+/// order: a write with an unknown outcome, a reason from a node, a connection failure, a timeout. On a tie,
+/// the latest error wins.
+pub(crate) async fn run_with_retries<A: RetryableRequest>(
+    limits: RetryLimits<'_>,
+    request: &mut A,
+) -> Result<A::Answer, Error> {
+    let mut number = 1;
+    let mut best_error = None::<AttemptError>;
+    loop {
+        let failure = match request.attempt(number).await {
+            Ok(response) => return Ok(response),
+            Err(AttemptError::Final(error)) => return Err(error),
+            Err(failure) => failure,
+        };
+        let most_informative = match best_error.take() {
+            Some(earlier) if earlier.priority() > failure.priority() => earlier,
+            _ => failure,
+        };
+        if !limits.wait_for_retry(number).await {
+            return Err(most_informative.into_error());
+        }
+        best_error = Some(most_informative);
+        number += 1;
+    }
+}
+
+/// Tries each of `nodes` once, in order and without backoff, until one succeeds or an error is final.
+///
+/// # Errors
+/// Fails like [`ask_in_turn`]. Also fails if `nodes` is empty.
+pub(crate) async fn try_each_node<Node, Asked, Answer>(
+    nodes: Vec<Node>,
+    deadline: Option<Instant>,
+    mut send: impl FnMut(Node) -> Asked,
+) -> Result<Answer, Error>
+where
+    Asked: Future<Output = Result<Answer, AttemptError>> + Send,
+{
+    let attempts_max = u32::try_from(nodes.len()).unwrap_or(u32::MAX);
+    let limits = RetryLimits { attempts_max, deadline, backoff: None };
+    let mut nodes = nodes.into_iter();
+    let mut next = |_| {
+        let response = nodes.next().map(&mut send);
+        async {
+            match response {
+                Some(response) => response.await,
+                None => Err(AttemptError::no_active_nodes()),
+            }
+        }
+    };
+    run_with_retries(limits, &mut next).await
+}

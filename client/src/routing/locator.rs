@@ -1,0 +1,48 @@
+//! Computes a session's partition from its locator, a hash prefix that requires no secret key.
+
+use std::sync::LazyLock;
+
+use blake3::hazmat::{ContextKey, HasherExt, hash_derive_key_context};
+
+/// Separates the original ID from the secret in a rotated session ID.
+const ROTATION_SEPARATOR: char = '~';
+
+const LOCATOR_CONTEXT: &str = "sojourn 2026-11 session locator v1";
+
+/// The BLAKE3 key derived from `LOCATOR_CONTEXT`. It is the same for all sessions, so it is computed only
+/// once.
+static LOCATOR_KEY: LazyLock<ContextKey> = LazyLock::new(|| hash_derive_key_context(LOCATOR_CONTEXT));
+
+/// Returns the original ID within a session ID. This part locates the session, and rotations do not change
+/// it.
+pub(crate) fn original_id(id: &str) -> &str {
+    id.split_once(ROTATION_SEPARATOR).map_or(id, |(first, _)| first)
+}
+
+/// Determines which nodes a request should be routed to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum RouteTarget {
+    /// Any node can serve the request.
+    AnyNode,
+    /// The request should go to a replica of the partition for this 16-bit session key prefix.
+    KeyPrefix(u16),
+}
+
+impl RouteTarget {
+    /// Returns the routing target for a session, computed the same way as on the nodes.
+    ///
+    /// The key prefix is the first two bytes of a BLAKE3 hash in key derivation mode. The input is the
+    /// namespace, a zero byte and the session's original ID.
+    pub(crate) fn for_session(namespace: &str, session_id: &str) -> Self {
+        let mut hasher = blake3::Hasher::new_from_context_key(&LOCATOR_KEY);
+        hasher.update(namespace.as_bytes()).update(&[0]).update(original_id(session_id).as_bytes());
+        let hash = hasher.finalize();
+        Self::KeyPrefix(u16::from_be_bytes([hash.as_bytes()[0], hash.as_bytes()[1]]))
+    }
+}
+
+/// Maps a 16-bit key prefix to one of `count` partitions.
+pub(super) fn partition_of_prefix(prefix: u16, count: u32) -> usize {
+    let partition = (u64::from(prefix) * u64::from(count)) >> 16;
+    usize::try_from(partition).unwrap_or(usize::MAX)
+}

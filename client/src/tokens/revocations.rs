@@ -1,0 +1,154 @@
+//! The revocations that a token verifier has learned from the change feed.
+
+use std::collections::{HashMap, HashSet};
+
+use super::{Claims, TokenRefused};
+use crate::watch::{WatchEvent, WatchKind};
+
+/// How long a revocation is remembered, in milliseconds. It is twice the maximum token lifetime of one hour.
+const REVOCATION_RETENTION_MS: u64 = 2 * 3_600_000;
+
+/// Recent revocations and logouts. All times are in milliseconds since the Unix epoch.
+#[derive(Default)]
+pub(super) struct RevocationList {
+    /// Revocation times by `sid` claim.
+    revoked_sessions: HashMap<String, u64>,
+    /// Global logouts by principal. Each has its time, and the `sid` of the exempted session, if any.
+    global_logouts: HashMap<String, (u64, Option<String>)>,
+    namespace_logout_at_ms: Option<u64>,
+    /// The time since which this list is complete: the start of the change feed, or its latest gap.
+    pub(super) complete_since_ms: u64,
+    /// The sessions that a node has confirmed as live since `complete_since_ms`.
+    confirmed_sessions: HashSet<String>,
+}
+
+/// Formats a session key as it appears in a token's `sid` claim.
+fn format_sid(key: [u8; 16]) -> String {
+    format!("{:032x}", u128::from_be_bytes(key))
+}
+
+impl RevocationList {
+    pub(super) fn new(complete_since_ms: u64) -> Self {
+        Self { complete_since_ms, ..Self::default() }
+    }
+
+    pub(super) fn apply_event(&mut self, event: &WatchEvent, now_ms: u64) {
+        let at_ms = event.at_ms.unwrap_or(now_ms);
+        match (&event.kind, &event.principal) {
+            (WatchKind::Revoked { .. }, _) => {
+                self.revoked_sessions.insert(format_sid(event.key), at_ms);
+            }
+            (WatchKind::LoggedOut { kept }, Some(principal)) => {
+                self.global_logouts.insert(principal.clone(), (at_ms, kept.map(format_sid)));
+            }
+            (WatchKind::LoggedOut { .. }, None) => self.namespace_logout_at_ms = Some(at_ms),
+            (WatchKind::Missed { .. }, _) => {
+                // Always advance the time, so that `confirm` discards any response that was requested before
+                // this gap.
+                self.complete_since_ms = now_ms.max(self.complete_since_ms + 1);
+                self.confirmed_sessions.clear();
+            }
+            _ => {}
+        }
+    }
+
+    /// Records that a node confirmed a session as live. `complete_since_ms` is the value of that field when
+    /// the request was sent. If the feed has had a gap since then, the confirmation is ignored.
+    pub(super) fn confirm(&mut self, sid: String, complete_since_ms: u64) {
+        if complete_since_ms == self.complete_since_ms {
+            self.confirmed_sessions.insert(sid);
+        }
+    }
+
+    /// Rejects a token if it was revoked, or if this list may have missed its revocation.
+    pub(super) fn check_token(&self, claims: &Claims) -> Result<(), TokenRefused> {
+        if self.is_revoked(claims) {
+            return Err(TokenRefused::Ended);
+        }
+        let is_covered = claims.iat.saturating_mul(1_000) > self.complete_since_ms
+            || self.confirmed_sessions.contains(&claims.sid);
+        if is_covered { Ok(()) } else { Err(TokenRefused::Unconfirmed) }
+    }
+
+    pub(super) fn prune_expired(&mut self, now_ms: u64) {
+        let is_recent = |at_ms: u64| at_ms.saturating_add(REVOCATION_RETENTION_MS) > now_ms;
+        // All tokens from before `complete_since_ms` have expired by now, so the confirmations are no longer
+        // needed.
+        if !is_recent(self.complete_since_ms) {
+            self.confirmed_sessions = HashSet::new();
+        }
+        self.revoked_sessions.retain(|_, at_ms| is_recent(*at_ms));
+        self.global_logouts.retain(|_, (at_ms, _)| is_recent(*at_ms));
+    }
+
+    /// Returns true if a revocation or logout covers the token.
+    ///
+    /// A region that had not yet received a logout may have issued the token afterward, so the login time is
+    /// checked too. A login in the same second as a logout counts as earlier than the logout.
+    fn is_revoked(&self, claims: &Claims) -> bool {
+        let is_before = |at_ms: u64| {
+            let is_login_known = claims.auth_time > 0;
+            let started_at_s = if is_login_known { claims.auth_time.min(claims.iat) } else { claims.iat };
+            started_at_s.saturating_mul(1_000) <= at_ms
+        };
+        let logged_out = self.global_logouts.get(&claims.sub);
+        self.revoked_sessions.contains_key(&claims.sid)
+            || logged_out.is_some_and(|(at_ms, exempt_sid)| {
+                exempt_sid.as_ref() != Some(&claims.sid) && is_before(*at_ms)
+            })
+            || self.namespace_logout_at_ms.is_some_and(is_before)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn sample_claims(sub: &str, session: u8, iat: u64, auth_time: u64) -> Claims {
+        Claims {
+            sub: sub.into(),
+            exp: 0,
+            iat,
+            sid: format_sid([session; 16]),
+            namespace: "shop".into(),
+            acr: "1".into(),
+            auth_time,
+            roles: Vec::new(),
+            cnf: HashMap::new(),
+        }
+    }
+
+    #[test]
+    fn logout_revokes_earlier_tokens_except_for_exempt_session() {
+        let mut revocations = RevocationList::default();
+        assert!(!revocations.is_revoked(&sample_claims("ada", 1, 100, 0)));
+        revocations.revoked_sessions.insert(format_sid([9; 16]), 50_000);
+        revocations.global_logouts.insert("ada".into(), (100_000, Some(format_sid([2; 16]))));
+        for (claims, expected) in [
+            (sample_claims("ada", 1, 100, 0), true),
+            (sample_claims("ada", 1, 101, 0), false),
+            (sample_claims("ada", 1, 101, 99), true),
+            (sample_claims("ada", 2, 100, 99), false),
+            (sample_claims("bob", 1, 100, 99), false),
+            (sample_claims("bob", 9, 900, 900), true),
+        ] {
+            assert_eq!(revocations.is_revoked(&claims), expected, "{claims:?}");
+        }
+        revocations.namespace_logout_at_ms = Some(200_000);
+        assert!(
+            revocations.is_revoked(&sample_claims("bob", 1, 200, 0))
+                && !revocations.is_revoked(&sample_claims("bob", 1, 201, 201))
+        );
+    }
+
+    #[test]
+    fn ignores_confirmation_requested_before_feed_gap() {
+        let mut revocations = RevocationList::new(100_000);
+        let older = sample_claims("ada", 1, 100, 0);
+        assert_eq!(revocations.check_token(&sample_claims("ada", 1, 101, 0)), Ok(()));
+        revocations.confirm(older.sid.clone(), 50_000);
+        assert_eq!(revocations.check_token(&older), Err(TokenRefused::Unconfirmed));
+        revocations.confirm(older.sid.clone(), 100_000);
+        assert_eq!(revocations.check_token(&older), Ok(()));
+    }
+}

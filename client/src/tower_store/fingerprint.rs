@@ -1,0 +1,55 @@
+//! Detects which session keys a request has changed, by comparing hashes of their values.
+
+use std::collections::BTreeMap;
+
+use blake3::Hash;
+use serde_json::Value as Json;
+
+use super::record::{BASELINE_KEY, RecordData};
+use crate::error::Error;
+use crate::model::{Changes, Value};
+
+/// The session as a request last loaded or saved it, with a hash instead of each value.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(super) struct SessionFingerprint {
+    value_hashes: BTreeMap<String, Hash>,
+    pub(super) idle_timeout_ms: u64,
+}
+
+impl SessionFingerprint {
+    /// Creates a fingerprint by hashing each value in `data`.
+    pub(super) fn new<'d>(
+        data: impl IntoIterator<Item = (&'d String, &'d Json)>,
+        idle_timeout_ms: u64,
+    ) -> Self {
+        let digest = |value: &Json| blake3::hash(value.to_string().as_bytes());
+        let value_hashes = data.into_iter().map(|(name, value)| (name.clone(), digest(value))).collect();
+        Self { value_hashes, idle_timeout_ms }
+    }
+
+    /// Returns the number of session keys.
+    pub(super) fn len(&self) -> usize {
+        self.value_hashes.len()
+    }
+
+    /// Returns the changes that turn the fingerprinted session into `data`.
+    ///
+    /// # Errors
+    /// Fails if the application uses the reserved session key.
+    pub(super) fn changes_to(&self, data: &RecordData) -> Result<Changes, Error> {
+        let mut changes = Changes::new();
+        for name in self.value_hashes.keys().filter(|name| !data.contains_key(*name)) {
+            changes = changes.remove(name.as_str());
+        }
+        for (name, value) in data {
+            if name == BASELINE_KEY {
+                return Err(Error::protocol(format!("the session key {BASELINE_KEY:?} is reserved")));
+            }
+            let text = value.to_string();
+            if self.value_hashes.get(name) != Some(&blake3::hash(text.as_bytes())) {
+                changes = changes.set(name.as_str(), Value::Json(text));
+            }
+        }
+        Ok(changes)
+    }
+}

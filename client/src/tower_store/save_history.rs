@@ -1,0 +1,146 @@
+//! Remembers what each request in flight saved last.
+//!
+//! A request may save its record several times, and each save must write only what changed since the previous
+//! one. `tower-sessions` passes the record to `save` by shared reference, so the saved state cannot be stored
+//! in the record. However, a record stays at one memory address until its request ends, so the state is
+//! stored here under that address. The random seed of the record's hash map detects when another record
+//! reuses the address.
+//!
+//! The store is not notified when a request ends. An entry is dropped when another request saves from the
+//! same address, or after many other saves. Entries contain only names and hashes, never values.
+
+use std::collections::HashMap;
+use std::hash::BuildHasher;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use tower_sessions::session::Record;
+
+use super::fingerprint::SessionFingerprint;
+
+/// The number of session key names after which a new generation of entries starts. Two generations are kept,
+/// which take about 20 MB in total.
+const NAMES_PER_GENERATION_MAX: usize = 65_536;
+
+/// A bounded cache of the state that each `tower-sessions` record had at its last save.
+#[derive(Default)]
+pub(super) struct SaveHistory(Mutex<SaveGenerations>);
+
+/// Two generations of save entries, keyed by the record's memory address.
+#[derive(Default)]
+struct SaveGenerations {
+    current: HashMap<usize, SaveEntry>,
+    /// The previous generation, which is dropped when `current` fills up again.
+    previous: HashMap<usize, SaveEntry>,
+    /// The size of `current`: the number of session key names, plus one for each entry.
+    current_name_count: usize,
+}
+
+struct SaveEntry {
+    /// Identifies the record, in case another record reuses its address.
+    hasher_seed: u64,
+    fingerprint: Arc<SessionFingerprint>,
+}
+
+impl SaveHistory {
+    /// Returns the fingerprint from the record's last save, if it has been saved before.
+    pub(super) fn last_saved(&self, record: &Record) -> Option<Arc<SessionFingerprint>> {
+        let generations = self.0.lock();
+        let place = record_address(record);
+        let seed = hasher_seed(record);
+        let mut entries = [&generations.current, &generations.previous]
+            .into_iter()
+            .filter_map(|generations| generations.get(&place));
+        entries.find(|entry| entry.hasher_seed == seed).map(|entry| Arc::clone(&entry.fingerprint))
+    }
+
+    /// Remembers the fingerprint of a record that was just saved.
+    pub(super) fn record_save(&self, record: &Record, fingerprint: SessionFingerprint) {
+        let mut generations = self.0.lock();
+        generations.current_name_count += 1 + fingerprint.len();
+        let entry = SaveEntry { hasher_seed: hasher_seed(record), fingerprint: Arc::new(fingerprint) };
+        generations.remove(record_address(record));
+        generations.current.insert(record_address(record), entry);
+        if generations.current_name_count > NAMES_PER_GENERATION_MAX {
+            generations.previous = std::mem::take(&mut generations.current);
+            generations.current_name_count = 0;
+        }
+    }
+
+    /// Removes a record's entry. Used when a session is created, after which the record's own baseline is up
+    /// to date.
+    pub(super) fn remove(&self, record: &Record) {
+        self.0.lock().remove(record_address(record));
+    }
+}
+
+impl SaveGenerations {
+    fn remove(&mut self, address: usize) {
+        if let Some(entry) = self.current.remove(&address) {
+            self.current_name_count -= 1 + entry.fingerprint.len();
+        }
+        self.previous.remove(&address);
+    }
+}
+
+fn record_address(record: &Record) -> usize {
+    std::ptr::from_ref(record).addr()
+}
+
+/// Returns a value that identifies the random seed of the record's hash map.
+fn hasher_seed(record: &Record) -> u64 {
+    record.data.hasher().hash_one(0)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+    use tower_sessions::cookie::time::OffsetDateTime;
+    use tower_sessions::session::Id;
+
+    use super::super::record::RecordData;
+    use super::*;
+
+    fn record_with_keys(key_count: usize) -> Record {
+        let data: RecordData = (0..key_count).map(|name| (name.to_string(), json!(1))).collect();
+        Record { id: Id(1), data, expiry_date: OffsetDateTime::UNIX_EPOCH }
+    }
+
+    fn entry_count(history: &SaveHistory) -> usize {
+        let generations = history.0.lock();
+        generations.current.len() + generations.previous.len()
+    }
+
+    #[test]
+    fn entry_does_not_match_new_record_at_same_address() {
+        let history = SaveHistory::default();
+        let mut slot = Box::new(record_with_keys(1));
+        assert_eq!(history.last_saved(&slot), None);
+        for _ in 0..3 {
+            history.record_save(&slot, SessionFingerprint::new(&slot.data, 1));
+            assert_eq!(history.last_saved(&slot).as_deref(), Some(&SessionFingerprint::new(&slot.data, 1)));
+            slot.data.clear();
+            assert!(history.last_saved(&slot).is_some(), "cleared, it is the same record");
+            *slot = record_with_keys(2);
+            assert_eq!(history.last_saved(&slot), None, "another request's");
+        }
+        assert_eq!(entry_count(&history), 1);
+        history.remove(&slot);
+        assert_eq!((entry_count(&history), history.0.lock().current_name_count), (0, 0));
+    }
+
+    #[test]
+    fn history_is_bounded_and_keeps_active_requests() {
+        let history = SaveHistory::default();
+        let slow: Box<Record> = Box::new(record_with_keys(3));
+        let others: Vec<Record> = (0..NAMES_PER_GENERATION_MAX).map(|_| record_with_keys(1)).collect();
+        for other in others.chunks(NAMES_PER_GENERATION_MAX / 4) {
+            history.record_save(&slow, SessionFingerprint::new(&slow.data, 1));
+            other
+                .iter()
+                .for_each(|other| history.record_save(other, SessionFingerprint::new(&other.data, 1)));
+            assert!(history.last_saved(&slow).is_some());
+            assert!(entry_count(&history) <= NAMES_PER_GENERATION_MAX, "{}", entry_count(&history));
+        }
+    }
+}

@@ -1,0 +1,57 @@
+//! Assigns the watched partitions to nodes, and opens their change feed streams.
+
+use std::collections::BTreeMap;
+
+use sojourn_proto::feed::v1 as pb;
+
+use super::Watch;
+use super::node_stream::open_node_stream;
+
+impl Watch {
+    /// Opens one stream per node for all partitions that have no stream, using the current layout.
+    pub(super) fn open_missing_streams(&mut self) {
+        let mut by_node: BTreeMap<usize, Vec<u32>> = BTreeMap::new();
+        for partition in &self.unassigned_partitions {
+            if let Some(node) =
+                self.inner.choose_feed_node(self.routing_partition(*partition), &self.failures_by_node)
+            {
+                by_node.entry(node).or_default().push(*partition);
+            }
+        }
+        for (node, partitions) in by_node {
+            let Some((name, client)) = self.inner.feed_client_at(node) else { continue };
+            self.unassigned_partitions.retain(|partition| !partitions.contains(partition));
+            let request = self.watch_request_for(&partitions);
+            self.node_streams.push(open_node_stream(name, client, request));
+        }
+        if !self.unassigned_partitions.is_empty() {
+            // The layout has no replica for these partitions. Retry later, when a new layout may have one.
+            self.retry_at = crate::runtime::now()
+                + std::time::Duration::from_millis(super::RESUBSCRIBE_BACKOFF_MS_MAX.into());
+        }
+    }
+
+    /// Returns the partition whose replicas should serve the feed for `partition`.
+    ///
+    /// When watching a single session, a replica of that session also serves the global partition. Such a
+    /// node knows the session's principal, so it can report logouts that affect the session.
+    fn routing_partition(&self, partition: u32) -> u32 {
+        if self.request.session_id.is_empty() {
+            return partition;
+        }
+        // The global partition has the highest number, so the first partition is the session's.
+        self.partitions.first().copied().unwrap_or(partition)
+    }
+
+    fn watch_request_for(&self, partitions: &[u32]) -> pb::WatchRequest {
+        let resume_cursor = |partition: &u32| {
+            let cursor = self.received_cursors.get(partition)?.clone();
+            Some(pb::PartitionCursor { partition: *partition, cursor })
+        };
+        pb::WatchRequest {
+            partitions: partitions.to_vec(),
+            cursors: partitions.iter().filter_map(resume_cursor).collect(),
+            ..self.request.clone()
+        }
+    }
+}

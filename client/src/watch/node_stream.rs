@@ -1,0 +1,74 @@
+//! The change feed stream from one node.
+
+use futures::stream::{BoxStream, Stream, StreamExt};
+use sojourn_proto::feed::v1 as pb;
+use sojourn_proto::feed::v1::feed_service_client::FeedServiceClient;
+use tonic::Streaming;
+use tonic::transport::Channel;
+
+use crate::error::{Error, from_unary_failure};
+
+/// An item from one node's change feed stream.
+pub(super) enum NodeStreamEvent {
+    /// The node sent a batch of events and cursors.
+    Message {
+        /// The node's label, `region/name`.
+        node: String,
+        /// The message as it was received.
+        message: pb::WatchEvents,
+    },
+    /// The stream failed or was closed. This is its last item.
+    Failed {
+        /// The node's label, `region/name`.
+        node: String,
+        /// The partitions that the stream covered.
+        partitions: Vec<u32>,
+        /// The cause of the failure.
+        error: Error,
+    },
+}
+
+enum StreamState {
+    NotStarted(FeedServiceClient<Channel>, pb::WatchRequest),
+    Open(Streaming<pb::WatchEvents>),
+    Closed,
+}
+
+/// Returns a stream that subscribes to a node's change feed when it is first polled. The stream ends after
+/// [`Line::Failed`].
+pub(super) fn open_node_stream(
+    node: String,
+    client: FeedServiceClient<Channel>,
+    request: pb::WatchRequest,
+) -> BoxStream<'static, NodeStreamEvent> {
+    let partitions = request.partitions.clone();
+    let messages = futures::stream::unfold(StreamState::NotStarted(client, request), |state| async move {
+        let mut messages = match state {
+            StreamState::NotStarted(mut client, request) => match client.watch(request).await {
+                Ok(response) => response.into_inner(),
+                Err(status) => return Some((Err(from_unary_failure(&status)), StreamState::Closed)),
+            },
+            StreamState::Open(messages) => messages,
+            StreamState::Closed => return None,
+        };
+        match messages.message().await {
+            Ok(Some(message)) => Some((Ok(message), StreamState::Open(messages))),
+            Ok(None) => {
+                Some((Err(Error::unavailable("the node closed the change feed")), StreamState::Closed))
+            }
+            Err(status) => Some((Err(from_unary_failure(&status)), StreamState::Closed)),
+        }
+    });
+    tag_with_node(messages, node, partitions).boxed()
+}
+
+fn tag_with_node(
+    messages: impl Stream<Item = Result<pb::WatchEvents, Error>> + Send,
+    node: String,
+    partitions: Vec<u32>,
+) -> impl Stream<Item = NodeStreamEvent> + Send {
+    messages.map(move |message| match message {
+        Ok(message) => NodeStreamEvent::Message { node: node.clone(), message },
+        Err(error) => NodeStreamEvent::Failed { node: node.clone(), partitions: partitions.clone(), error },
+    })
+}

@@ -1,0 +1,230 @@
+//! The requests that the web layer sends to nodes to load, save, rotate and revoke sessions.
+
+use super::background::BackgroundWrites;
+use super::config::{SessionConfig, WriteLevel};
+use super::cookie::CookiePayload;
+use super::state::LiveSession;
+use crate::client::Client;
+use crate::error::Error;
+use crate::model::{CausalToken, Changes, Created, Read, Rotated, Updated};
+
+/// The revocation reason for a session in which a different principal has logged in.
+const REASON_REPLACED: &str = "replaced";
+/// The revocation reason for a new session whose ID was never sent to the browser.
+const REASON_UNUSED: &str = "unused";
+const REASON_LOGOUT: &str = "logout";
+
+/// How long after a session ends a request might still have been sent before that end, in milliseconds.
+const IN_FLIGHT_WINDOW_MS: u64 = 60_000;
+
+/// The result of looking up the session that a cookie names.
+pub(super) enum SessionLookup {
+    Live(Box<Read>),
+    Invalid(InvalidReason),
+}
+
+/// Why a cookie's session ID is not valid. If a request has several cookies, the variant listed last takes
+/// precedence.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum InvalidReason {
+    /// The session is unknown or has expired.
+    NotFound,
+    /// The session was revoked, or its ID was rotated, before the request was sent.
+    Ended,
+    /// The session was revoked or its ID was rotated recently, possibly after the request was sent.
+    EndedRecently,
+    /// The ID was just replaced, and the new ID may not have reached the browser yet.
+    Superseded,
+}
+
+/// Applies a `WriteLevel` to a request builder. Fields that are `None` follow the namespace's policy.
+macro_rules! at_level {
+    ($call:expr, $level:expr) => {{
+        let (mut call, level): (_, WriteLevel) = ($call, $level);
+        if let Some(consistency) = level.consistency {
+            call = call.consistency(consistency);
+        }
+        if let Some(durability) = level.durability {
+            call = call.durability(durability);
+        }
+        call
+    }};
+}
+
+/// Performs the web layer's session operations, using one client and one `SessionConfig`.
+#[derive(Clone)]
+pub(super) struct SessionBackend {
+    pub(super) client: Client,
+    pub(super) config: std::sync::Arc<SessionConfig>,
+    pub(super) background_writes: BackgroundWrites,
+}
+
+impl SessionBackend {
+    /// Reads the session that a cookie names.
+    ///
+    /// If the writes that the cookie's causal token covers do not arrive in time, uses the state that the
+    /// region has. If the region does not have the session at all, returns an error, because the session may
+    /// still be replicating.
+    pub(super) async fn look_up(&self, cookie: &CookiePayload) -> Result<SessionLookup, Error> {
+        let get = || self.client.get(&self.config.namespace, &cookie.id);
+        if cookie.token.as_bytes().is_empty() {
+            return self.classify_read(get().await);
+        }
+        match get().after(&cookie.token).timeout_ms(self.config.token_wait_ms).await {
+            // The causal token is not from this cluster, so read without it.
+            Err(Error::InvalidArgument(_)) => self.classify_read(get().await),
+            Err(wait_error) if may_succeed_without_token(&wait_error) => match get().await {
+                Err(Error::NotFound) => Err(wait_error),
+                outcome => self.classify_read(outcome),
+            },
+            outcome => self.classify_read(outcome),
+        }
+    }
+
+    fn classify_read(&self, outcome: Result<Read, Error>) -> Result<SessionLookup, Error> {
+        match outcome {
+            Ok(read) => Ok(SessionLookup::Live(Box::new(read))),
+            Err(error) if self.is_superseded(&error) => Ok(SessionLookup::Invalid(InvalidReason::Superseded)),
+            Err(Error::NotFound | Error::InvalidArgument(_)) => {
+                Ok(SessionLookup::Invalid(InvalidReason::NotFound))
+            }
+            Err(error @ (Error::Revoked(_) | Error::Rotated(_))) => {
+                let is_recent =
+                    self.ms_since_invalidation(&error).is_none_or(|ago_ms| ago_ms < IN_FLIGHT_WINDOW_MS);
+                Ok(SessionLookup::Invalid(if is_recent {
+                    InvalidReason::EndedRecently
+                } else {
+                    InvalidReason::Ended
+                }))
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Returns true if `error` shows that the ID was replaced so recently that the new ID may not have
+    /// reached the browser.
+    pub(super) fn is_superseded(&self, error: &Error) -> bool {
+        let is_replaced = match error {
+            Error::AlreadyRotated(_) => return true,
+            Error::Rotated(_) => true,
+            Error::Revoked(details) => {
+                details.metadata.get("revoke_reason").is_some_and(|reason| reason == REASON_REPLACED)
+            }
+            _ => false,
+        };
+        let grace_ms = u64::from(self.config.rotation_grace_ms);
+        is_replaced && self.ms_since_invalidation(error).is_some_and(|ago_ms| ago_ms < grace_ms)
+    }
+
+    /// Returns how many milliseconds ago the session was revoked or its ID rotated, by the responding node's
+    /// clock. Returns `None` if the error has no timestamp.
+    fn ms_since_invalidation(&self, error: &Error) -> Option<u64> {
+        let metadata = &error.details()?.metadata;
+        let timestamp = |name: &str| metadata.get(name)?.parse::<u64>().ok();
+        let ended_at_ms = timestamp("rotated_at_ms").or_else(|| timestamp("revoked_at_ms"))?;
+        // Nodes of earlier releases do not report their current time.
+        let now_ms = timestamp("answered_at_ms").unwrap_or_else(|| self.client.cluster_clock().now_ms());
+        Some(now_ms.saturating_sub(ended_at_ms))
+    }
+
+    /// Creates a session with a node-generated ID and the configured timeouts.
+    pub(super) async fn create(&self, changes: Changes, level: WriteLevel) -> Result<LiveSession, Error> {
+        let call = at_level!(self.client.create(&self.config.namespace).changes(changes), level);
+        let call = match self.config.idle_timeout_ms {
+            Some(timeout_ms) => call.idle_timeout_ms(timeout_ms),
+            None => call,
+        };
+        let call = match self.config.absolute_timeout_ms {
+            Some(timeout_ms) => call.absolute_timeout_ms(timeout_ms),
+            None => call,
+        };
+        let Created { id, session, token, .. } = call.await?;
+        Ok(LiveSession { id, token, session, id_replaced: false })
+    }
+
+    /// Updates and touches a session that this request has read. The causal token makes a replica that has
+    /// not received the session wait for it, instead of reporting it as unknown.
+    pub(super) async fn update(
+        &self,
+        cookie: &CookiePayload,
+        changes: Changes,
+    ) -> Result<CausalToken, Error> {
+        let call = self.client.update(&self.config.namespace, &cookie.id, changes).touch();
+        let Updated { token, .. } = at_level!(call.after(&cookie.token), self.config.save).await?;
+        Ok(token)
+    }
+
+    /// Extends a session's idle timeout. Gives up after `token_wait_ms`, because the next request will try
+    /// again.
+    pub(super) async fn touch(&self, cookie: &CookiePayload) -> Result<(), Error> {
+        let call = self.client.touch(&self.config.namespace, &cookie.id).after(&cookie.token);
+        call.timeout_ms(self.config.token_wait_ms).await.map(drop)
+    }
+
+    /// Revokes a session at logout. Succeeds if the session has already ended.
+    pub(super) async fn log_out(&self, cookie: &CookiePayload) -> Result<(), Error> {
+        match self.revoke(cookie, REASON_LOGOUT).await {
+            Err(Error::NotFound | Error::Revoked(_)) => Ok(()),
+            outcome => outcome,
+        }
+    }
+
+    /// Revokes the session of an additional cookie, if that session is live. An unreadable session is
+    /// skipped, because the user was not using it either.
+    pub(super) async fn log_out_if_live(&self, cookie: &CookiePayload) -> Result<(), Error> {
+        match self.look_up(cookie).await {
+            Ok(SessionLookup::Live(_)) => self.log_out(cookie).await,
+            Ok(SessionLookup::Invalid(_)) | Err(_) => Ok(()),
+        }
+    }
+
+    /// Rotates a session's ID and applies a login in one atomic write. The old ID becomes invalid
+    /// immediately.
+    pub(super) async fn rotate_at_login(
+        &self,
+        old: &CookiePayload,
+        changes: Changes,
+    ) -> Result<Rotated, Error> {
+        let call = self.client.rotate(&self.config.namespace, &old.id).changes(changes).touch();
+        at_level!(call.after(&old.token), self.config.login).return_session().await
+    }
+
+    /// Rotates a session's ID and applies changes in one atomic write. The old ID stays valid for the grace
+    /// period.
+    pub(super) async fn rotate(&self, old: &CookiePayload, changes: Changes) -> Result<Rotated, Error> {
+        let call = self.client.rotate(&self.config.namespace, &old.id).changes(changes).touch();
+        at_level!(call.after(&old.token), self.config.save).grace_ms(self.config.rotation_grace_ms).await
+    }
+
+    /// Creates a session for a login, and revokes `old`, the session of the previous principal, if there is
+    /// one. Returns the new session only once `old` has ended.
+    pub(super) async fn replace_session(
+        &self,
+        old: Option<&CookiePayload>,
+        changes: Changes,
+    ) -> Result<LiveSession, Error> {
+        let new = self.create(changes, self.config.login).await?;
+        let Some(old) = old else { return Ok(new) };
+        match self.revoke(old, REASON_REPLACED).await {
+            // A partial success is enough, because a revocation is permanent once any replica has applied it.
+            Ok(()) | Err(Error::Partial(_)) => Ok(new),
+            Err(error) if error.is_gone() => Ok(new),
+            Err(error) => {
+                let unused = CookiePayload { id: new.id, token: new.token };
+                // If this also fails, the session simply expires. Its ID was never sent to the browser.
+                let _ = self.revoke(&unused, REASON_UNUSED).await;
+                Err(error)
+            }
+        }
+    }
+
+    async fn revoke(&self, cookie: &CookiePayload, reason: &str) -> Result<(), Error> {
+        let call = self.client.revoke(&self.config.namespace, &cookie.id, reason).after(&cookie.token);
+        at_level!(call, self.config.logout).await.map(drop)
+    }
+}
+
+/// Returns true if a read that failed with a causal token might succeed without waiting for that token.
+fn may_succeed_without_token(error: &Error) -> bool {
+    matches!(error, Error::NotYet(_) | Error::DeadlineExceeded) || error.is_retryable()
+}

@@ -1,0 +1,60 @@
+//! The cookie's payload, which is `<id>` or `<id>.<causal token>`. After a rotation, the ID has the form
+//! `<original id>~<secret>`.
+
+use std::fmt;
+
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+
+use crate::model::{CausalToken, SessionId};
+
+/// The number of random bytes in a node-generated session ID, before base64url encoding.
+const ID_BYTES: usize = 32;
+/// The number of random bytes that a rotation appends to the original ID, before base64url encoding.
+const SECRET_BYTES: usize = 16;
+const SECRET_SEPARATOR: char = '~';
+const TOKEN_SEPARATOR: char = '.';
+
+/// The session ID and causal token that a cookie carries.
+#[derive(Clone, PartialEq, Eq)]
+pub(in crate::web) struct CookiePayload {
+    pub(in crate::web) id: SessionId,
+    /// The causal token for the state that the user has already seen. Empty if the cookie has none.
+    pub(in crate::web) token: CausalToken,
+}
+
+impl CookiePayload {
+    /// Parses the output of [`Content::encode`], and returns `None` for any other text. A causal token larger
+    /// than `token_bytes_max` is dropped, so the read does not wait for it.
+    pub(super) fn parse(text: &str, token_bytes_max: usize) -> Option<Self> {
+        let (id, token) = text.split_once(TOKEN_SEPARATOR).unwrap_or((text, ""));
+        let decodes_to_len =
+            |text: &str, count| URL_SAFE_NO_PAD.decode(text).is_ok_and(|bytes| bytes.len() == count);
+        let (original, secret) =
+            id.split_once(SECRET_SEPARATOR).map_or((id, None), |(id, suffix)| (id, Some(suffix)));
+        if !decodes_to_len(original, ID_BYTES)
+            || !secret.is_none_or(|secret| decodes_to_len(secret, SECRET_BYTES))
+        {
+            return None;
+        }
+        let token: CausalToken = token.parse().ok()?;
+        let token = if token.as_bytes().len() <= token_bytes_max { token } else { CausalToken::default() };
+        Some(Self { id: id.into(), token })
+    }
+
+    /// Encodes the payload as a cookie value. A causal token larger than `token_bytes_max` is omitted.
+    pub(super) fn encode(&self, token_bytes_max: usize) -> String {
+        let id = self.id.reveal();
+        let bytes = self.token.as_bytes().len();
+        if bytes == 0 || bytes > token_bytes_max {
+            return id.to_owned();
+        }
+        format!("{id}{TOKEN_SEPARATOR}{}", self.token)
+    }
+}
+
+impl fmt::Debug for CookiePayload {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Content(..)")
+    }
+}

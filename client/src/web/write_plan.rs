@@ -1,0 +1,136 @@
+//! Decides which write a request's session needs at a save or login.
+
+use super::config::SessionConfig;
+use super::cookie::{CookiePayload, RequestCookie};
+use super::error::WebError;
+use super::state::{LiveSession, RequestState, SessionStatus};
+use crate::model::{Auth, Changes};
+
+/// The write that saving a request's session requires.
+pub(super) enum SaveAction {
+    Nothing,
+    Create(Changes),
+    Update(CookiePayload, Changes),
+    /// Rotate the session ID, and apply the changes in the same write.
+    Rotate(CookiePayload, Changes),
+    Touch(CookiePayload),
+}
+
+/// The write that a login requires.
+pub(super) enum LoginPlan {
+    /// Create a new session, and revoke the old one if there is one.
+    CreateSession(Option<CookiePayload>, Changes),
+    /// Keep the current session, and rotate its ID.
+    RotateSession {
+        content: CookiePayload,
+        /// The login and the request's buffered changes.
+        changes: Changes,
+        /// The login and the session's entire content. Used to create a separate session if a concurrent
+        /// request rotates the ID first.
+        full_copy: Box<Changes>,
+    },
+}
+
+impl RequestState {
+    pub(super) fn unresolved_cookies(&self) -> Option<Vec<RequestCookie>> {
+        match &self.status {
+            SessionStatus::NotLoaded(cookies) => Some(cookies.clone()),
+            _ => None,
+        }
+    }
+
+    /// Returns the error of an earlier failed write. Such a failure blocks all later saves in the same
+    /// request.
+    pub(super) fn earlier_failure(&self) -> Option<WebError> {
+        self.save_failure.as_ref().map(|(_, error)| error.clone())
+    }
+
+    /// Returns true if there are buffered changes, or if a rotation or touch is due. `now_ms` is the
+    /// cluster's time.
+    pub(super) fn needs_save(&self, config: &SessionConfig, now_ms: u64) -> bool {
+        let is_due = |live: &LiveSession| {
+            live.is_rotation_due(config.rotate_after_ms, now_ms)
+                || live.is_touch_due(config.touch_after_percent, now_ms)
+        };
+        !self.pending_changes.is_empty() || matches!(&self.status, SessionStatus::Live(live) if is_due(live))
+    }
+
+    /// Takes the buffered changes, and returns the write that saves them. `now_ms` is the cluster's time.
+    pub(super) fn take_save_action(
+        &mut self,
+        config: &SessionConfig,
+        now_ms: u64,
+    ) -> Result<SaveAction, WebError> {
+        let pending = std::mem::take(&mut self.pending_changes);
+        match &self.status {
+            SessionStatus::Superseded if pending.is_empty() => Ok(SaveAction::Nothing),
+            SessionStatus::Superseded => Err(WebError::Superseded),
+            // Buffered changes always trigger a load first, so an unloaded session has nothing to save.
+            SessionStatus::NotLoaded(_) => Ok(SaveAction::Nothing),
+            SessionStatus::NoSession => {
+                let changes = pending.without_no_ops(&Default::default());
+                Ok(if changes.is_empty() { SaveAction::Nothing } else { SaveAction::Create(changes) })
+            }
+            SessionStatus::Live(live) => {
+                let content = live.cookie_payload();
+                let changes = pending.without_no_ops(&live.session);
+                Ok(match changes.is_empty() {
+                    _ if live.is_rotation_due(config.rotate_after_ms, now_ms) => {
+                        SaveAction::Rotate(content, changes)
+                    }
+                    false => SaveAction::Update(content, changes),
+                    true if live.is_touch_due(config.touch_after_percent, now_ms) => {
+                        SaveAction::Touch(content)
+                    }
+                    true => SaveAction::Nothing,
+                })
+            }
+        }
+    }
+
+    /// Takes the buffered changes, and returns the write for a login. A session that belongs to another
+    /// principal is replaced instead of reused.
+    pub(super) fn plan_login(&mut self, auth: Auth, device: &str) -> LoginPlan {
+        let pending = std::mem::take(&mut self.pending_changes);
+        let with_login = |changes: Changes| changes.auth(auth.clone()).device(device);
+        let SessionStatus::Live(live) = &self.status else {
+            return LoginPlan::CreateSession(None, with_login(pending));
+        };
+        let content = live.cookie_payload();
+        if live.session.principal().is_some_and(|principal| principal != auth.principal) {
+            // Start from an empty session, so that the previous principal's data does not leak to the new
+            // one.
+            let mut session = Default::default();
+            pending.apply_to(&mut session);
+            return LoginPlan::CreateSession(
+                Some(content),
+                with_login(Changes::from_session_content(&session)),
+            );
+        }
+        let mut session = live.session.clone();
+        pending.apply_to(&mut session);
+        let full_copy = Box::new(with_login(Changes::from_session_content(&session)));
+        LoginPlan::RotateSession {
+            content,
+            changes: with_login(pending.without_no_ops(&live.session)),
+            full_copy,
+        }
+    }
+}
+
+impl LiveSession {
+    /// Returns true if the ID is old enough for a routine rotation, and no other request has rotated it
+    /// already.
+    fn is_rotation_due(&self, after_ms: Option<u64>, now_ms: u64) -> bool {
+        let since_ms = self.session.rotated_at_ms.max(self.session.created_at_ms);
+        let age_ms = now_ms.saturating_sub(since_ms);
+        !self.id_replaced && after_ms.is_some_and(|after_ms| age_ms >= after_ms)
+    }
+
+    /// Returns true if `touch_after_percent` of the idle timeout has passed since the last recorded activity.
+    fn is_touch_due(&self, touch_after_percent: u8, now_ms: u64) -> bool {
+        let idle_ms = now_ms.saturating_sub(self.session.last_seen_ms);
+        let threshold_ms = self.session.idle_timeout_ms.saturating_mul(touch_after_percent.into()) / 100;
+        self.session.last_seen_ms > 0 && idle_ms >= threshold_ms
+    }
+}

@@ -1,0 +1,127 @@
+//! Determines which cluster a command targets, and discovers that cluster's nodes.
+
+use std::fmt::Display;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use sojourn_client::cluster_types::{Member, NodeState};
+use sojourn_client::{Client, ClientConfig, TlsConfig};
+use sojourn_files::pem;
+use sojourn_node::security::PeerIdentity;
+
+use super::contexts::{ConnectionSettings, Contexts};
+use super::state::{ClusterState, NodeEntry};
+use crate::args::access::{AccessArgs, Named};
+use crate::error::CliError;
+
+/// The request timeout for discovering a remote cluster's nodes.
+const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The cluster that a command targets, identified by a local directory or by connection settings.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ClusterLocation {
+    /// A local cluster started with `sojourn up`, identified by its data directory.
+    Local(PathBuf),
+    /// A cluster reached through `--endpoints` or a context.
+    Remote(ConnectionSettings),
+}
+
+impl ClusterLocation {
+    /// Returns the cluster selected by the command's options. Falls back to the current context, and then to
+    /// the default data directory.
+    pub fn resolve(args: &AccessArgs, named: Option<Named>) -> Result<Self, CliError> {
+        let from_context =
+            |contexts: &Contexts, name: &str| contexts.connection_settings(name).cloned().map(Self::Remote);
+        match (named, &args.context) {
+            (Some(Named::Endpoints), _) => ConnectionSettings::from_args(args).map(Self::Remote),
+            (Some(Named::Context), Some(name)) if name != super::contexts::LOCAL_CONTEXT_NAME => {
+                from_context(&Contexts::read()?, name)
+            }
+            (Some(_), _) => Ok(Self::Local(args.data_dir())),
+            (None, _) => {
+                let contexts = Contexts::read()?;
+                let current = contexts.current.as_deref();
+                current.map_or_else(|| Ok(Self::Local(args.data_dir())), |name| from_context(&contexts, name))
+            }
+        }
+    }
+
+    /// Returns the data directory of the local cluster.
+    ///
+    /// # Errors
+    /// The cluster is remote.
+    pub fn local_dir(&self) -> Result<&Path, CliError> {
+        match self {
+            Self::Local(dir) => Ok(dir),
+            Self::Remote(_) => Err(CliError::Usage(
+                "this command works only on a local cluster started with `sojourn up`; select one with --data"
+                    .to_owned(),
+            )),
+        }
+    }
+
+    /// Returns the cluster's nodes and TLS files. Reads them from disk for a local cluster, and queries a
+    /// remote cluster.
+    pub async fn load_state(&self) -> Result<ClusterState, CliError> {
+        match self {
+            Self::Local(dir) => ClusterState::read(dir),
+            Self::Remote(settings) => discover_remote_cluster(settings).await,
+        }
+    }
+}
+
+/// Builds the state of a remote cluster by asking one of its endpoints for the list of nodes.
+async fn discover_remote_cluster(settings: &ConnectionSettings) -> Result<ClusterState, CliError> {
+    let tls = TlsConfig::from_files(&settings.ca, &settings.cert, &settings.key)
+        .map_err(|error| CliError::Usage(error.to_string()))?;
+    let cluster_id = validate_tls_files(settings, &tls)?;
+    let timeout_ms = u32::try_from(DISCOVERY_TIMEOUT.as_millis()).unwrap_or(u32::MAX);
+    let config = ClientConfig::new(&settings.endpoints, &cluster_id, tls).request_timeout_ms(timeout_ms);
+    let client = Client::connect(config).await?;
+    // Every client may read the layout. Only operators also see the members that are not in it, such as joining ones.
+    let members = match client.members().await {
+        Err(error) if error.details().is_some_and(|details| details.reason == "NOT_GRANTED") => {
+            client.layout().await?.nodes
+        }
+        listed => listed?.members,
+    };
+    let current_members = members.into_iter().filter(|member| member.state() != NodeState::Removed);
+    let mut nodes: Vec<NodeEntry> = current_members.map(node_entry_from_member).collect();
+    nodes.sort_by(|one, other| (&one.region, &one.name).cmp(&(&other.region, &other.name)));
+    let mut regions: Vec<String> = nodes.iter().map(|node| node.region.clone()).collect();
+    regions.dedup();
+    Ok(ClusterState {
+        cluster_id,
+        regions,
+        nodes,
+        ca_file: settings.ca.clone(),
+        cert_file: settings.cert.clone(),
+        key_file: settings.key.clone(),
+        control_socket: PathBuf::new(),
+    })
+}
+
+fn node_entry_from_member(member: Member) -> NodeEntry {
+    NodeEntry { name: member.name, region: member.region, address: member.address }
+}
+
+/// Validates the TLS files and returns the cluster ID in the client certificate. Unlike the client library's
+/// errors, these errors name the invalid file.
+fn validate_tls_files(settings: &ConnectionSettings, tls: &TlsConfig) -> Result<String, CliError> {
+    let problem =
+        |file: &Path, problem: &dyn Display| CliError::Usage(format!("{}: {problem}", file.display()));
+    pem::certificates(&tls.ca_pem).map_err(|error| problem(&settings.ca, &error))?;
+    let chain = pem::certificates(&tls.cert_pem).map_err(|error| problem(&settings.cert, &error))?;
+    let key = pem::private_key(&tls.key_pem).map_err(|error| problem(&settings.key, &error))?;
+    pem::certified_key(&chain, &key).map_err(|error| {
+        problem(&settings.cert, &format_args!("{error} (key: {})", settings.key.display()))
+    })?;
+    match PeerIdentity::cluster_and_identity_from_certificate(&chain[0])
+        .map_err(|error| problem(&settings.cert, &error))?
+    {
+        (cluster_id, PeerIdentity::Client { .. }) => Ok(cluster_id),
+        (_, PeerIdentity::Node { .. }) => {
+            Err(problem(&settings.cert, &"expected a client certificate, but this is a node certificate"))
+        }
+    }
+}

@@ -1,0 +1,118 @@
+//! Detects the memory and CPU cores that are available to the process.
+
+use std::path::Path;
+
+use sysinfo::System;
+
+/// The memory that a node needs in addition to its record cache: for the log, queues, connections and the
+/// binary.
+const OVERHEAD_BYTES: u64 = 256 << 20;
+
+/// The minimum size of an automatically sized record cache.
+const RECORD_CACHE_BYTES_MIN: u64 = 64 << 20;
+
+/// Returns the default size of the record cache: half of the machine's or container's memory, after
+/// subtracting a fixed overhead. The other half is left for bursts, the page cache and other processes.
+#[must_use]
+pub fn default_record_cache_bytes() -> usize {
+    let mut system = System::new();
+    system.refresh_memory();
+    let cgroups = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
+    let allowed = cgroup_memory_limit(&cgroups, Path::new("/sys/fs/cgroup")).unwrap_or(u64::MAX);
+    usize::try_from(record_cache_share(system.total_memory().min(allowed))).unwrap_or(usize::MAX)
+}
+
+/// Returns the lowest memory limit of this process's cgroup and its ancestors, in bytes. `cgroups` is the
+/// content of `/proc/self/cgroup`.
+///
+/// Ancestors matter because systemd may set the limit on the service's slice, and a container sees its limit
+/// at the root.
+fn cgroup_memory_limit(cgroups: &str, mount: &Path) -> Option<u64> {
+    let limit_of = |line: &str| {
+        let (controllers, cgroup) = line.split_once(':')?.1.split_once(':')?;
+        // An empty controller list denotes cgroup v2. The `memory` controller denotes cgroup v1.
+        let (hierarchy, files): (_, &[&str]) = match controllers {
+            "" => (mount.to_owned(), &["memory.max", "memory.high"]),
+            _ if controllers.split(',').any(|name| name == "memory") => {
+                (mount.join("memory"), &["memory.limit_in_bytes"])
+            }
+            _ => return None,
+        };
+        let levels = Path::new(cgroup.trim_start_matches('/')).ancestors();
+        let directories = levels.map(|level| hierarchy.join(level));
+        let paths = directories.flat_map(|directory| files.iter().map(move |file| directory.join(file)));
+        // A cgroup without a limit has the value `max`, which fails to parse and is skipped.
+        paths.filter_map(|path| std::fs::read_to_string(path).ok()?.trim().parse().ok()).min()
+    };
+    cgroups.lines().filter_map(limit_of).min()
+}
+
+/// Returns the size of the record cache for a process that should use about `process_bytes` in total.
+///
+/// The remainder is for the log, the database, stored results for retries, and fragmentation, which grows
+/// with the cache.
+pub fn record_cache_bytes_for_budget(process_bytes: usize) -> usize {
+    process_bytes - (process_bytes / 2).min((128 << 20) + process_bytes / 4)
+}
+
+fn record_cache_share(memory_bytes: u64) -> u64 {
+    (memory_bytes.saturating_sub(OVERHEAD_BYTES) / 2).max(RECORD_CACHE_BYTES_MIN)
+}
+
+/// Returns the number of CPU cores that the process may use, given its affinity and container quota. Returns
+/// 0 if the number is unknown.
+#[must_use]
+pub fn cores() -> u32 {
+    std::thread::available_parallelism().map_or(0, |cores| u32::try_from(cores.get()).unwrap_or(u32::MAX))
+}
+
+#[deprecated(note = "renamed to `default_record_cache_bytes`")]
+#[doc(hidden)]
+pub fn record_bytes() -> usize {
+    default_record_cache_bytes()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn record_cache_gets_half_of_spare_memory_with_a_minimum() {
+        const GIB: u64 = 1 << 30;
+        assert_eq!(record_cache_share(2 * GIB), 896 << 20);
+        assert_eq!(record_cache_share(0), 64 << 20);
+        assert!(default_record_cache_bytes() >= 64 << 20 && cores() > 0);
+    }
+
+    #[test]
+    fn uses_lowest_limit_of_cgroup_and_ancestors() {
+        let mount = tempfile::tempdir().unwrap();
+        for (file, value) in [
+            ("memory.max", "900\n"),
+            ("system.slice/memory.max", "700\n"),
+            ("system.slice/a.service/memory.max", "max\n"),
+            ("system.slice/b.service/memory.max", "500\n"),
+            ("system.slice/c.service/memory.high", "400\n"),
+            ("memory/system.slice/memory.limit_in_bytes", "300\n"),
+        ] {
+            let path = mount.path().join(file);
+            std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+            std::fs::write(path, value).unwrap();
+        }
+        for (cgroups, limit) in [
+            ("0::/\n", Some(900)),
+            ("0::/system.slice/a.service\n", Some(700)),
+            ("0::/system.slice/b.service\n", Some(500)),
+            ("0::/system.slice/c.service\n", Some(400)),
+            ("5:cpu,cpuacct:/\n4:memory:/system.slice/a.service\n", Some(300)),
+            ("", None),
+        ] {
+            assert_eq!(cgroup_memory_limit(cgroups, mount.path()), limit, "{cgroups}");
+        }
+    }
+
+    #[test]
+    fn memory_budget_reserves_space_outside_record_cache() {
+        assert_eq!([1, 256 << 20, 2 << 30].map(record_cache_bytes_for_budget), [1, 128 << 20, 1_408 << 20]);
+    }
+}

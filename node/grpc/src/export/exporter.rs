@@ -1,0 +1,172 @@
+//! Streams the records of one partition for an export.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use sojourn_model::session::{Key, Liveness, Partition, Session, SessionView};
+use sojourn_proto::export::v1 as pb;
+use sojourn_service::coordinator::check_namespace;
+use tokio::sync::OwnedSemaphorePermit;
+
+use super::super::handler::Handler;
+use super::super::status::{Failure, Reason};
+use super::tag::RecordAuthenticator;
+use super::tombstone::build_tombstone;
+
+/// The target size of the record states in a chunk, in bytes. The last record may exceed it.
+const CHUNK_BYTES: usize = 512 * 1024;
+
+/// The maximum number of records in a chunk.
+const CHUNK_RECORDS_MAX: usize = 1_024;
+
+/// The number of records that are read from the engine in one batch.
+const SCAN_BATCH_RECORDS: usize = 64;
+
+/// An export of one namespace from one partition. It reads records only when the client is ready for the next
+/// chunk.
+pub(super) struct PartitionExporter {
+    handler: Arc<Handler>,
+    authenticator: Arc<RecordAuthenticator>,
+    lineage: [u8; 16],
+    namespace: String,
+    partition: Partition,
+    resume_after: Option<Key>,
+    includes_tombstones: bool,
+    is_finished: bool,
+    _permit: OwnedSemaphorePermit,
+}
+
+/// Validates a partition number from a request. The global partition is allowed.
+pub(super) fn decode_partition(handler: &Handler, number: u32) -> Result<Partition, Failure> {
+    let partition = u16::try_from(number).ok().filter(|_| number <= handler.coordinator.partition_count);
+    let allowed =
+        || Failure::invalid_field("partition", &format!("0 to {}", handler.coordinator.partition_count));
+    partition.map(Partition).ok_or_else(allowed)
+}
+
+/// Decodes the key after which a scan resumes. Returns `None` for an empty key, which starts from the
+/// beginning.
+pub(super) fn decode_resume_key(key: &[u8]) -> Result<Option<Key>, Failure> {
+    if key.is_empty() {
+        return Ok(None);
+    }
+    let key = <[u8; 16]>::try_from(key).map_err(|_| Failure::invalid_field("after_key", "16 bytes long"))?;
+    Ok(Some(Key(key)))
+}
+
+impl PartitionExporter {
+    pub(super) fn new(
+        handler: Arc<Handler>,
+        authenticator: Arc<RecordAuthenticator>,
+        lineage: [u8; 16],
+        request: pb::ExportRequest,
+        permit: OwnedSemaphorePermit,
+    ) -> Result<Self, Failure> {
+        check_namespace(&request.namespace)?;
+        let partition = decode_partition(&handler, request.partition)?;
+        let resume_after = decode_resume_key(&request.after_key)?;
+        let namespace = request.namespace;
+        let includes_tombstones = request.include_tombstones;
+        Ok(Self {
+            handler,
+            authenticator,
+            lineage,
+            namespace,
+            partition,
+            resume_after,
+            includes_tombstones,
+            is_finished: false,
+            _permit: permit,
+        })
+    }
+
+    /// Returns the next chunk of records, or `None` after the last chunk.
+    pub(super) async fn next_chunk(&mut self) -> Result<Option<pb::ExportChunk>, Failure> {
+        if self.is_finished {
+            return Ok(None);
+        }
+        let mut chunk = pb::ExportChunk {
+            lineage: Bytes::copy_from_slice(&self.lineage),
+            fingerprint: Bytes::copy_from_slice(&self.authenticator.fingerprint),
+            ..pb::ExportChunk::default()
+        };
+        let mut bytes = 0;
+        while bytes < CHUNK_BYTES
+            && chunk.records.len() + SCAN_BATCH_RECORDS <= CHUNK_RECORDS_MAX
+            && !self.is_finished
+        {
+            // Do not export data that this node would not serve to a read. Check before every batch, because
+            // an export can run for a long time.
+            self.handler.coordinator.check_ready()?;
+            self.handler.coordinator.require_caught_up().await?;
+            self.handler.require_local_partition(self.partition)?;
+            let records = self
+                .handler
+                .coordinator
+                .engine
+                .scan(self.partition, self.resume_after, SCAN_BATCH_RECORDS)
+                .await?;
+            self.is_finished = records.len() < SCAN_BATCH_RECORDS;
+            for (key, state) in records {
+                self.resume_after = Some(key);
+                self.add_record(&mut chunk, key, &state).await?;
+                bytes = chunk.records.iter().map(|record| record.state.len()).sum();
+                if bytes >= CHUNK_BYTES {
+                    // The chunk filled up within this batch, so records may remain even if the batch was the
+                    // last one.
+                    self.is_finished = false;
+                    break;
+                }
+            }
+        }
+        chunk.last = self.is_finished;
+        self.handler.coordinator.counters.add_exported(chunk.records.len() as u64);
+        Ok(Some(chunk))
+    }
+
+    /// Adds a record to `chunk` if it belongs to the namespace. A session that is no longer valid is skipped,
+    /// or exported as a tombstone if the request asked for tombstones.
+    async fn add_record(&self, chunk: &mut pb::ExportChunk, key: Key, state: &Bytes) -> Result<(), Failure> {
+        let view = SessionView::open(state, &self.handler.coordinator.decode_limits)?;
+        if view.namespace() != self.namespace {
+            return Ok(());
+        }
+        let now_ms = self.handler.coordinator.engine.trusted_wall_ms()?;
+        if view.liveness(now_ms) == Liveness::Partial {
+            chunk.incomplete += 1;
+            return Ok(());
+        }
+        let denial = self.handler.coordinator.find_denial(key, state, now_ms).await?;
+        let state = match &denial {
+            None => Some(state.clone()),
+            Some(denial) if self.includes_tombstones => {
+                let session = Session::decode(state, &self.handler.coordinator.decode_limits)?;
+                build_tombstone(session, denial, now_ms).map(|tombstone| tombstone.encode())
+            }
+            Some(_) => None,
+        };
+        let Some(state) = state else { return Ok(()) };
+        let tag = self.authenticator.tag(&self.lineage, &key, &state);
+        chunk.records.push(pb::ExportedRecord {
+            key: Bytes::copy_from_slice(&key.0),
+            state,
+            tag: Bytes::copy_from_slice(tag.as_bytes()),
+            is_tombstone: denial.is_some(),
+        });
+        Ok(())
+    }
+}
+
+impl Handler {
+    /// Fails with `PARTITION_MOVED` unless this node is a replica of `partition`.
+    pub(crate) fn require_local_partition(&self, partition: Partition) -> Result<(), Failure> {
+        if self.coordinator.router.serves_partition(partition) {
+            return Ok(());
+        }
+        let message = format!(
+            "this node is not a replica of partition {}; use the cluster layout to find one",
+            partition.0
+        );
+        Err(Failure::new(Reason::PartitionMoved, message).with("partition", partition.0))
+    }
+}

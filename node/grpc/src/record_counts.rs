@@ -1,0 +1,118 @@
+//! Counts the sessions that this node stores, and reports its disk usage.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use sojourn_model::session::{Key, Partition, SecretHash, SessionView};
+use sojourn_service::coordinator::Target;
+use sojourn_storage::store::Store;
+
+use super::handler::Handler;
+use super::status::Failure;
+
+/// The maximum number of records that one count scans.
+const SCANNED_RECORDS_MAX: usize = 4_096;
+
+/// The number of records that are read from the engine in one batch.
+const SCAN_BATCH_RECORDS: usize = 256;
+
+/// The time budget for counting the node's live sessions. It keeps status requests fast even when the node is
+/// busy.
+const COUNT_TIME_BUDGET: Duration = Duration::from_millis(50);
+
+/// The record counts from scanning all or part of a partition.
+#[derive(Debug, Default)]
+pub(super) struct RecordCounts {
+    /// The number of live records in each namespace. In the global partition, the records are principals and
+    /// policies.
+    pub(super) live: BTreeMap<String, u64>,
+    /// The number of records in each namespace that are not live, such as expired and revoked sessions.
+    pub(super) ended: BTreeMap<String, u64>,
+    /// The key after which the next scan continues, or `None` if the scan reached the end of the partition.
+    pub(super) resume_after: Option<Key>,
+    scanned_records: usize,
+}
+
+impl Handler {
+    /// Returns the node's used and free disk space in bytes, or 0 and `None` respectively if a value is
+    /// unavailable. The query runs on a blocking thread, so it does not stall other tasks.
+    pub(super) async fn disk_usage(&self, store: &Arc<dyn Store>) -> (u64, Option<u64>) {
+        let store = store.clone();
+        let query = move || (store.disk_bytes().unwrap_or_default(), store.free_bytes().unwrap_or_default());
+        self.coordinator.env.spawn.run_blocking(query).await.unwrap_or_default()
+    }
+
+    /// Counts up to `SCANNED_RECORDS_MAX` records in `partition`, starting after the key `after`.
+    ///
+    /// # Errors
+    /// Fails if the disk cannot be read or the clock cannot be trusted.
+    pub(super) async fn count_records(
+        &self,
+        partition: Partition,
+        after: Option<Key>,
+    ) -> Result<RecordCounts, Failure> {
+        self.count_records_up_to(partition, after, SCANNED_RECORDS_MAX).await
+    }
+
+    /// Returns the number of live sessions in the partitions that this node serves.
+    ///
+    /// If there are more than [`SCANNED_RECORDS_MAX`] records, or scanning them exceeds
+    /// [`COUNT_TIME_BUDGET`], the result is extrapolated from the scanned records. They are an unbiased
+    /// sample, because keys are hashes.
+    ///
+    /// # Errors
+    /// Fails if the disk cannot be read or the clock cannot be trusted.
+    pub(super) async fn estimate_live_sessions(&self) -> Result<u64, Failure> {
+        let partitions = (0..=u16::MAX).map(Partition).take(self.coordinator.partition_count as usize);
+        let mut live = 0;
+        let mut scanned = 0;
+        let mut total_records = 0;
+        let deadline = self.coordinator.env.clock.monotonic() + COUNT_TIME_BUDGET;
+        for partition in partitions.filter(|partition| self.coordinator.router.serves_partition(*partition)) {
+            total_records += self.coordinator.engine.record_count(partition);
+            // Keep scanning past the deadline while the sample is empty, because there would be nothing to
+            // extrapolate from.
+            if scanned == 0
+                || scanned < SCANNED_RECORDS_MAX && self.coordinator.env.clock.monotonic() < deadline
+            {
+                let counts = self.count_records_up_to(partition, None, SCANNED_RECORDS_MAX - scanned).await?;
+                live += counts.live.values().sum::<u64>();
+                scanned += counts.scanned_records;
+            }
+        }
+        let scanned = scanned as u64;
+        if total_records <= scanned {
+            return Ok(live);
+        }
+        let estimate = u128::from(live) * u128::from(total_records) / u128::from(scanned.max(1));
+        Ok(u64::try_from(estimate).unwrap_or(u64::MAX))
+    }
+
+    async fn count_records_up_to(
+        &self,
+        partition: Partition,
+        after: Option<Key>,
+        records_max: usize,
+    ) -> Result<RecordCounts, Failure> {
+        let mut totals = RecordCounts { resume_after: after, ..RecordCounts::default() };
+        while totals.scanned_records < records_max {
+            let items_max = SCAN_BATCH_RECORDS.min(records_max - totals.scanned_records);
+            let page = self.coordinator.engine.scan(partition, totals.resume_after, items_max).await?;
+            let now_ms = self.coordinator.engine.trusted_wall_ms()?;
+            for (key, state) in &page {
+                let target = Target { key: *key, partition, shown: SecretHash::FIRST };
+                let is_live = self.coordinator.is_live(target, state, now_ms).await?;
+                let counts = if is_live { &mut totals.live } else { &mut totals.ended };
+                let view = SessionView::open(state, &self.coordinator.decode_limits)?;
+                *counts.entry(view.namespace().to_owned()).or_default() += 1;
+            }
+            totals.scanned_records += page.len();
+            totals.resume_after = page.last().filter(|_| page.len() == items_max).map(|(key, _)| *key);
+            if totals.resume_after.is_none() {
+                break;
+            }
+        }
+        Ok(totals)
+    }
+}

@@ -1,0 +1,60 @@
+//! Statistics that appear both in a node's metrics and in its status response.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use sojourn_base::telemetry::{HistogramSnapshot, Method};
+use sojourn_model::session::Partition;
+use sojourn_proto::cluster::v1 as pb;
+use sojourn_storage::engine::EngineStats;
+
+use super::handler::Handler;
+
+impl Handler {
+    /// Returns the revocation lag for each region, as the maximum over this node's partitions. A region's lag
+    /// is `None` if it is unknown for any partition.
+    pub(super) fn revocation_lag_by_region(&self) -> BTreeMap<String, Option<Duration>> {
+        let now = self.coordinator.env.clock.monotonic();
+        let count = u16::try_from(self.coordinator.partition_count).unwrap_or(u16::MAX);
+        let mut max_lags: BTreeMap<String, Option<Duration>> = BTreeMap::new();
+        // The range is inclusive so that it covers the global partition, whose number equals the partition
+        // count.
+        for partition in (0..=count)
+            .map(Partition)
+            .filter(|partition| self.coordinator.router.serves_partition(*partition))
+        {
+            for (region, as_of) in self.replication.fresh_as_of(partition) {
+                let lag = as_of.map(|as_of| now.saturating_sub(as_of));
+                let max_lag = max_lags.entry(region).or_insert(Some(Duration::ZERO));
+                *max_lag = max_lag.zip(lag).map(|(max_lag, lag)| max_lag.max(lag));
+            }
+        }
+        max_lags
+    }
+
+    pub(super) fn encode_revocation_lags(&self) -> Vec<pb::RevocationsAge> {
+        let encode = |(region, age): (String, Option<Duration>)| pb::RevocationsAge {
+            region,
+            age_ms: age.map(|age| u64::try_from(age.as_millis()).unwrap_or(u64::MAX)),
+        };
+        self.revocation_lag_by_region().into_iter().map(encode).collect()
+    }
+
+    pub(super) fn encode_request_latencies(&self) -> Vec<pb::CallDurations> {
+        let encode = |HistogramSnapshot { method, succeeded, counts, sum_us }| pb::CallDurations {
+            method: String::from(method),
+            succeeded,
+            counts: counts.to_vec(),
+            sum_us,
+        };
+        self.coordinator.counters.durations().snapshots().into_iter().map(encode).collect()
+    }
+
+    pub(super) fn encode_ended_session_counts(&self, stats: &EngineStats) -> pb::SessionEnds {
+        pb::SessionEnds {
+            idle: stats.lapsed_sessions,
+            absolute: stats.expired_sessions,
+            revoked: self.coordinator.counters.durations().successes(Method::Revoke),
+        }
+    }
+}

@@ -1,0 +1,76 @@
+//! Closes request streams gracefully during shutdown, even if the client keeps them open.
+
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use futures::Future;
+use tokio::time::Sleep;
+use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
+use tokio_util::task::TaskTracker;
+use tokio_util::task::task_tracker::TaskTrackerToken;
+
+/// How long a stream must be idle before a stopping node closes it.
+///
+/// After a rejection, clients back off for longer than this (the `retry_after_ms` of `NOT_READY`), and their
+/// earlier requests have arrived by then. The close therefore does not race with a request in transit.
+const QUIET_PERIOD: Duration = Duration::from_millis(250);
+
+/// The shutdown signals that all request streams of a node share.
+#[derive(Clone, Debug, Default)]
+pub struct StreamShutdown {
+    /// Canceled in the first phase of shutdown. New requests are rejected, and each stream closes after a
+    /// short idle period.
+    pub stopping: CancellationToken,
+    /// Canceled in the second phase of shutdown. Each stream closes as soon as it has responded to all
+    /// accepted requests.
+    pub closing: CancellationToken,
+    open_streams: TaskTracker,
+}
+
+impl StreamShutdown {
+    /// Registers a new stream, and returns the listener that tells it when to close.
+    pub(super) fn register_stream(&self) -> ShutdownListener {
+        ShutdownListener {
+            stopping: Box::pin(self.stopping.clone().cancelled_owned()),
+            closing: Box::pin(self.closing.clone().cancelled_owned()),
+            quiet_timer: None,
+            _tracker_token: self.open_streams.token(),
+        }
+    }
+
+    /// Waits until all registered streams have closed.
+    pub(super) async fn wait_for_streams(&self) {
+        self.open_streams.close();
+        self.open_streams.wait().await;
+    }
+}
+
+/// Tells one request stream when to close during shutdown.
+pub(super) struct ShutdownListener {
+    stopping: Pin<Box<WaitForCancellationFutureOwned>>,
+    closing: Pin<Box<WaitForCancellationFutureOwned>>,
+    quiet_timer: Option<Pin<Box<Sleep>>>,
+    _tracker_token: TaskTrackerToken,
+}
+
+impl ShutdownListener {
+    /// Restarts the quiet period. Call this whenever a request arrives.
+    pub(super) fn reset_quiet_timer(&mut self) {
+        self.quiet_timer = None;
+    }
+
+    /// Returns `Ready` when the stream should close. Call this only while the stream has no requests in
+    /// flight.
+    pub(super) fn poll_should_close(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        ready!(self.stopping.as_mut().poll(cx));
+        if self.closing.as_mut().poll(cx).is_ready() {
+            return Poll::Ready(());
+        }
+        self.quiet_timer.get_or_insert_with(|| Box::pin(tokio::time::sleep(QUIET_PERIOD))).as_mut().poll(cx)
+    }
+}
+
+#[deprecated(note = "renamed to `StreamShutdown`")]
+#[doc(hidden)]
+pub type Endings = StreamShutdown;

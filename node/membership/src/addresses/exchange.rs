@@ -1,0 +1,207 @@
+//! Exchanges address books with the other members.
+//!
+//! A node contacts every member at startup, and contacts a member again after losing the connection to it. It
+//! tries both the member's last known address and the seeds, and retries until it succeeds. A member that has
+//! moved is therefore found as soon as any node that knows its new address is reachable. The retries also
+//! inform a member that has lost its disk that the cluster exists.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use futures::future::{join, join_all};
+use parking_lot::Mutex;
+use sojourn_base::security::KeyFingerprint;
+use sojourn_base::transport::PeerExpectation;
+use sojourn_model::session::ReplicaId;
+use sojourn_proto::membership::v1::{self as pb, MeetResponse};
+use tokio::sync::{Notify, watch};
+
+use super::{AddressBook, Announcement, SavedContacts};
+use crate::core::{Backoff, MembershipCore};
+use crate::disk::Disk;
+use crate::raft_types::RaftPeer;
+use crate::{Membership, NodeState};
+
+/// This node's address book, and its progress in exchanging addresses with the other members.
+pub(crate) struct AddressExchange {
+    /// The address book, in a watch channel so that other tasks can subscribe to changes.
+    pub(crate) book: watch::Sender<AddressBook>,
+    /// The peers with which this node has exchanged addresses since startup. A peer is removed when its
+    /// connection is lost.
+    contacted_peers: Mutex<BTreeSet<ReplicaId>>,
+    peer_lost: Notify,
+    disk: Disk,
+    saved_contacts: tokio::sync::Mutex<SavedContacts>,
+}
+
+impl AddressExchange {
+    /// Creates the exchange state from the contacts that are currently on disk.
+    pub(crate) fn new(disk: Disk, saved_contacts: SavedContacts) -> Self {
+        let book = watch::Sender::new(saved_contacts.book.clone());
+        let contacted_peers = Mutex::default();
+        let peer_lost = Notify::new();
+        let saved_contacts = tokio::sync::Mutex::new(saved_contacts);
+        Self { book, contacted_peers, peer_lost, disk, saved_contacts }
+    }
+
+    /// Marks a peer as lost, so that the exchange task contacts it again.
+    pub(crate) fn mark_lost(&self, replica: ReplicaId) {
+        self.contacted_peers.lock().remove(&replica);
+        self.peer_lost.notify_one();
+    }
+
+    /// Returns whether this node has exchanged addresses with the peer. If so, the peer's key fingerprint is
+    /// known, provided that its release announces one.
+    pub(crate) fn has_contacted(&self, replica: ReplicaId) -> bool {
+        self.contacted_peers.lock().contains(&replica)
+    }
+
+    /// Merges the announcements that peer `from` sent into the address book, and marks the peer as contacted.
+    pub(crate) fn receive_announcements(&self, from: ReplicaId, received: Vec<pb::Announcement>) {
+        let version_before = self.book.borrow().local_version();
+        self.book.send_if_modified(|book| {
+            let received = received.into_iter().filter_map(decode_announcement);
+            received.fold(false, |changed, (replica, received)| {
+                book.merge_announcement(replica, received) || changed
+            })
+        });
+        let mut contacted = self.contacted_peers.lock();
+        if self.book.borrow().local_version() > version_before {
+            // This node has just overridden a wrong announcement about itself, so every peer must be
+            // contacted again.
+            contacted.clear();
+        } else {
+            contacted.insert(from);
+        }
+    }
+
+    /// Returns the members that this node still has to contact, with their addresses.
+    fn pending_peers(
+        &self,
+        membership: &Membership,
+        local_replica: ReplicaId,
+    ) -> BTreeMap<ReplicaId, RaftPeer> {
+        let contacted = self.contacted_peers.lock();
+        let others = membership.nodes.values().filter(|node| node.replica != local_replica);
+        let pending =
+            others.filter(|node| node.state != NodeState::Removed && !contacted.contains(&node.replica));
+        pending.map(|node| (node.replica, RaftPeer::from_node(node))).collect()
+    }
+}
+
+/// Converts all announcements in the address book to protobuf messages.
+pub(crate) fn encode_announcements(book: &AddressBook) -> Vec<pb::Announcement> {
+    let encode = |(replica, announcement): (ReplicaId, &Announcement)| pb::Announcement {
+        replica_id: replica.0.into(),
+        address: announcement.address.clone(),
+        number: announcement.number,
+        supports_zones: announcement.supports_zones,
+        key_fingerprint: announcement.key.map(KeyFingerprint::to_bytes).unwrap_or_default().into(),
+    };
+    book.iter().map(encode).collect()
+}
+
+fn decode_announcement(message: pb::Announcement) -> Option<(ReplicaId, Announcement)> {
+    let replica = u16::try_from(message.replica_id).ok().filter(|id| *id > 0)?;
+    let key = KeyFingerprint::from_bytes(&message.key_fingerprint);
+    Some((
+        ReplicaId(replica),
+        Announcement {
+            address: message.address,
+            number: message.number,
+            key,
+            supports_zones: message.supports_zones,
+        },
+    ))
+}
+
+impl MembershipCore {
+    /// Exchanges addresses with every member that has not been contacted yet, and retries with backoff. Runs
+    /// until the node shuts down.
+    pub(crate) async fn run_address_exchange(self: Arc<Self>) {
+        let mut view = self.view.clone();
+        let mut book = self.address_exchange.book.subscribe();
+        let mut targets = BTreeMap::new();
+        let mut backoff = Backoff::new(&self.config);
+        loop {
+            let pending_now = self.address_exchange.pending_peers(&view.borrow_and_update(), self.replica);
+            if pending_now != targets {
+                (targets, backoff) = (pending_now, Backoff::new(&self.config));
+            }
+            let attempt = async {
+                self.exchange_with_peers(&targets).await;
+                self.save_contacts_if_changed().await;
+                match targets.is_empty() {
+                    true => std::future::pending().await,
+                    false => tokio::time::sleep(backoff.next_delay(&self.env)).await,
+                }
+            };
+            tokio::pin!(attempt);
+            loop {
+                tokio::select! {
+                    () = &mut attempt => break,
+                    changed = view.changed() => if changed.is_err() { return },
+                    changed = book.changed() => if changed.is_err() { return },
+                    () = self.address_exchange.peer_lost.notified() => {}
+                }
+                // Restart the attempt if a peer was contacted or an address changed, instead of waiting for
+                // outdated requests. When no peer is pending, restart too, so that the changed address book
+                // is saved.
+                let pending_now =
+                    self.address_exchange.pending_peers(&view.borrow_and_update(), self.replica);
+                if pending_now != targets || targets.is_empty() {
+                    break;
+                }
+            }
+        }
+    }
+
+    /// Exchanges addresses with all `targets` concurrently. Unless `targets` is empty, also contacts the
+    /// seeds, which may know newer addresses.
+    async fn exchange_with_peers(&self, targets: &BTreeMap<ReplicaId, RaftPeer>) {
+        let members = targets.iter().map(|(replica, peer)| async {
+            if let Ok(response) = self.send_address_book(&peer.address, peer.expected_identity()).await {
+                self.handle_exchange_response(*replica, response);
+            }
+        });
+        let seeds = self.local_node.other_seeds().filter(|_| !targets.is_empty()).map(|seed| async move {
+            if let Ok(Some(response)) = self.send_address_book(seed, PeerExpectation::AnyNode).await
+                && let Some(replica) = u16::try_from(response.replica_id).ok().filter(|id| *id > 0)
+            {
+                self.handle_exchange_response(ReplicaId(replica), Some(response));
+            }
+        });
+        join(join_all(members), join_all(seeds)).await;
+    }
+
+    async fn send_address_book(
+        &self,
+        address: &str,
+        expect: PeerExpectation,
+    ) -> Result<Option<MeetResponse>, crate::MembershipError> {
+        let outgoing = encode_announcements(&self.address_exchange.book.borrow());
+        self.peers.exchange_addresses(address, expect, self.replica, outgoing).await
+    }
+
+    fn handle_exchange_response(&self, from: ReplicaId, response: Option<MeetResponse>) {
+        // `None` comes from an earlier release without address exchange. The peer still counts as contacted,
+        // so that it can be activated.
+        self.address_exchange
+            .receive_announcements(from, response.map(|response| response.announcements).unwrap_or_default());
+    }
+
+    /// Saves the address book and the resolved addresses to disk if they have changed.
+    async fn save_contacts_if_changed(&self) {
+        let book = self.address_exchange.book.borrow().clone();
+        let resolved = self.peers.channels.resolved();
+        let contacts = SavedContacts { cluster_exists: true, book, resolved, ..SavedContacts::default() };
+        let mut saved = self.address_exchange.saved_contacts.lock().await;
+        if *saved == contacts {
+            return;
+        }
+        match contacts.save(&self.address_exchange.disk).await {
+            Ok(()) => *saved = contacts,
+            Err(error) => sojourn_base::warn!(%error, "cannot save peer addresses to disk"),
+        }
+    }
+}

@@ -1,0 +1,209 @@
+//! Obtains a replica ID for a new node, by joining a cluster or bootstrapping one.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use futures::stream::{FuturesUnordered, StreamExt};
+use sojourn_base::env::Environment;
+use sojourn_model::session::ReplicaId;
+
+use super::decision::{BootstrapDecision, DiscoveryProgress, decide_bootstrap};
+use super::startup_service::{ClusterEvidence, StartupService};
+use crate::addresses::SavedContacts;
+use crate::core::Backoff;
+use crate::disk::Disk;
+use crate::peers::PeerClients;
+use crate::start::BOOTSTRAP_REPLICA_ID;
+use crate::{ClusterState, JoinCandidate, LocalNode, MembershipConfig, MembershipError, Refusal, join};
+
+/// How long a bootstrap node waits before it first logs the seeds that have not responded.
+const FIRST_REPORT_DELAY: Duration = Duration::from_secs(2);
+/// How often a bootstrap node repeats its log message about seeds that have not responded.
+const REPORT_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The inputs that a node needs to join or bootstrap a cluster.
+pub(crate) struct Enrollment<'a> {
+    pub(crate) local_node: &'a LocalNode,
+    pub(crate) candidate: &'a JoinCandidate,
+    pub(crate) peers: &'a PeerClients,
+    pub(crate) config: &'a MembershipConfig,
+    pub(crate) env: &'a Environment,
+    pub(crate) disk: &'a Disk,
+    pub(crate) startup_service: &'a StartupService,
+    /// Whether the cluster has already assigned a replica ID to this data directory.
+    pub(crate) has_joined_before: bool,
+}
+
+/// The replica ID that a node was assigned, and the cluster state that it received with the ID.
+type ReplicaAssignment = (ReplicaId, ClusterState);
+
+/// The result of a bootstrap node's search for an existing cluster.
+enum DiscoveryResult {
+    /// No cluster exists, so this node bootstraps one.
+    NoCluster,
+    /// A cluster exists, and a seed has already admitted this node.
+    Joined(ReplicaAssignment),
+    /// A cluster exists or another node is bootstrapping it, so this node must join.
+    MustJoin(ClusterEvidence),
+}
+
+/// Obtains this node's replica ID by joining the cluster, or by bootstrapping a new one.
+pub(crate) async fn obtain_replica_id(
+    enrollment: &Enrollment<'_>,
+    contacts: &mut SavedContacts,
+) -> Result<ReplicaAssignment, MembershipError> {
+    let outcome = enrollment.bootstrap_or_join(contacts).await;
+    // Add the path of the local key file, which the rejecting peer does not know.
+    outcome.map_err(|error| match error {
+        MembershipError::Refused(Refusal::WrongClusterKey { node, cluster }) => {
+            let key_file = enrollment.local_node.key_file.clone();
+            MembershipError::WrongClusterKey { ours: node, theirs: cluster, key_file }
+        }
+        other => other,
+    })
+}
+
+impl Enrollment<'_> {
+    async fn bootstrap_or_join(
+        &self,
+        contacts: &mut SavedContacts,
+    ) -> Result<ReplicaAssignment, MembershipError> {
+        let is_new = !self.has_joined_before && !contacts.cluster_exists;
+        let may_bootstrap = self.local_node.bootstrap && is_new;
+        if is_new {
+            self.startup_service.mark_as_new_node(self.local_node, may_bootstrap);
+        }
+        let mut member = None;
+        if may_bootstrap {
+            match self.discover_cluster().await? {
+                DiscoveryResult::NoCluster => return Ok((BOOTSTRAP_REPLICA_ID, ClusterState::default())),
+                DiscoveryResult::Joined(assignment) => return Ok(assignment),
+                DiscoveryResult::MustJoin(evidence) => {
+                    contacts.callers.extend(evidence.addresses);
+                    member = evidence.member_name;
+                    // Persist this evidence. Once the node's old replica is removed, members stop contacting
+                    // it, and a later start could otherwise bootstrap a second cluster.
+                    if member.is_some() {
+                        contacts.cluster_exists = true;
+                        contacts.save(self.disk).await?;
+                    }
+                }
+            }
+        }
+        let known =
+            contacts.book.iter().map(|(_, announcement)| &announcement.address).chain(&contacts.callers);
+        let known = known.filter(|address| **address != self.local_node.advertise);
+        let join_addresses: BTreeSet<&String> = self.local_node.other_seeds().chain(known).collect();
+        let join_addresses: Vec<String> = join_addresses.into_iter().cloned().collect();
+        if join_addresses.is_empty() && contacts.cluster_exists {
+            let name = self.local_node.name.clone();
+            let cluster_id = self.local_node.cluster_id.clone();
+            return Err(MembershipError::DiskLost { name, cluster_id, member });
+        }
+        join::join(&join_addresses, self.candidate, self.peers, self.config, self.env).await
+    }
+
+    /// Queries the seeds and listens for incoming requests until it is clear whether a cluster exists.
+    async fn discover_cluster(&self) -> Result<DiscoveryResult, MembershipError> {
+        let seeds: Vec<&String> = self.local_node.other_seeds().collect();
+        let mut requests: FuturesUnordered<_> =
+            seeds.iter().map(|seed| self.request_join(seed, Backoff::new(self.config), false)).collect();
+        let mut seeds_without_cluster = BTreeSet::new();
+        let mut seed_has_cluster = false;
+        let mut errors = BTreeMap::new();
+        let mut report_at = FIRST_REPORT_DELAY;
+        let started_at = self.env.clock.monotonic();
+        let join_timeout = Duration::from_millis(self.config.join_timeout_ms);
+        let bootstrap_wait = self.local_node.bootstrap_wait;
+        if let Some(wait) = bootstrap_wait.filter(|wait| !wait.is_zero()) {
+            sojourn_base::info!(?wait, "checking whether the cluster already exists before bootstrapping it");
+        }
+        loop {
+            let evidence = self.startup_service.evidence();
+            let elapsed = self.env.clock.monotonic().saturating_sub(started_at);
+            let decision = decide_bootstrap(&DiscoveryProgress {
+                seed_count: seeds.len(),
+                seeds_without_cluster: seeds_without_cluster.len(),
+                cluster_exists: seed_has_cluster
+                    || evidence.has_rival_bootstrap_node
+                    || evidence.member_name.is_some(),
+                elapsed,
+                bootstrap_wait,
+            });
+            match decision {
+                BootstrapDecision::Bootstrap => return Ok(DiscoveryResult::NoCluster),
+                BootstrapDecision::Join => return Ok(DiscoveryResult::MustJoin(evidence)),
+                BootstrapDecision::Wait => {}
+            }
+            if elapsed >= report_at.min(join_timeout) {
+                let missing = seeds
+                    .iter()
+                    .map(|seed| seed.as_str())
+                    .filter(|seed| !seeds_without_cluster.contains(seed));
+                let detail =
+                    format_missing_seeds(missing, &errors, seeds.len() / 2 + 1 - seeds_without_cluster.len());
+                if elapsed >= join_timeout {
+                    let timeout_ms = self.config.join_timeout_ms;
+                    return Err(MembershipError::JoinTimedOut { timeout_ms, detail });
+                }
+                // With `bootstrap_wait` set, the node will bootstrap without the seeds, and has already
+                // logged that wait above.
+                if bootstrap_wait.is_none() {
+                    sojourn_base::warn!("{detail}");
+                }
+                report_at = elapsed + REPORT_INTERVAL;
+            }
+            let next_check = bootstrap_wait
+                .unwrap_or(join_timeout)
+                .min(join_timeout)
+                .min(report_at)
+                .saturating_sub(elapsed);
+            tokio::select! {
+                Some((seed, backoff, response)) = requests.next(), if !requests.is_empty() => match response {
+                    Ok(assignment) => return Ok(DiscoveryResult::Joined(assignment)),
+                    Err(MembershipError::Refused(Refusal::NotFounded)) => {
+                        seeds_without_cluster.insert(seed);
+                    }
+                    // The seed belongs to a cluster that currently has no leader.
+                    Err(MembershipError::NoLeader { .. }) => seed_has_cluster = true,
+                    Err(MembershipError::Unreachable { detail, .. }) => {
+                        errors.insert(seed, detail);
+                        requests.push(self.request_join(seed, backoff, true));
+                    }
+                    Err(permanent_error) => return Err(permanent_error),
+                },
+                () = self.startup_service.wait_for_evidence() => {}
+                () = tokio::time::sleep(next_check) => {}
+            }
+        }
+    }
+
+    /// Sends a join request to one seed. A retry first waits for the next backoff delay.
+    async fn request_join<'s>(
+        &self,
+        seed: &'s str,
+        mut backoff: Backoff,
+        is_retry: bool,
+    ) -> (&'s str, Backoff, Result<ReplicaAssignment, MembershipError>) {
+        if is_retry {
+            tokio::time::sleep(backoff.next_delay(self.env)).await;
+        }
+        let response = self.peers.join(seed, self.candidate, true).await;
+        (seed, backoff, response)
+    }
+}
+
+/// Formats a message that lists the seeds that a bootstrap node is waiting for, each with its last error.
+fn format_missing_seeds<'s>(
+    missing: impl Iterator<Item = &'s str>,
+    errors: &BTreeMap<&str, String>,
+    needed: usize,
+) -> String {
+    let describe = |seed| format!("{seed} ({})", errors.get(seed).map_or("no response yet", String::as_str));
+    let missing: Vec<String> = missing.map(describe).collect();
+    format!(
+        "waiting to bootstrap the cluster until {needed} more of these seeds confirm that no cluster exists; start \
+         them or check the network: {}",
+        missing.join(", ")
+    )
+}

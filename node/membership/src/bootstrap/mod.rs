@@ -1,0 +1,18 @@
+//! Decides whether a new node bootstraps the cluster or joins it, so that a cluster is created only once.
+//!
+//! A bootstrap node with an empty disk cannot tell whether the cluster is new or the node has lost its data.
+//! It therefore asks its seeds, and listens for incoming requests. Members of an existing cluster keep
+//! contacting a missing member, by default at least once per second (see `addresses`).
+
+mod decision;
+mod enrollment;
+mod startup_service;
+
+pub(super) use self::enrollment::{Enrollment, obtain_replica_id};
+pub use self::startup_service::StartupService;
+
+// Former names of the items above.
+#[allow(deprecated, reason = "released paths keep working")]
+#[doc(hidden)]
+pub use self::startup_service::Lobby;
+pub(super) use self::startup_service::STARTING_STATUS_DETAILS;

@@ -1,0 +1,185 @@
+//! The membership gRPC service of a node that is still starting. It collects evidence of an existing cluster
+//! from incoming requests.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use sojourn_base::security::KeyFingerprint;
+use sojourn_proto::membership::v1::membership_service_server::{MembershipService, MembershipServiceServer};
+use sojourn_proto::membership::v1::{
+    JoinRequest, JoinResponse, MeetRequest, MeetResponse, ProposeRequest, ProposeResponse, RaftRequest,
+    RaftResponse,
+};
+use tokio::sync::Notify;
+use tonic::{Code, Request, Response, Status, async_trait};
+
+use crate::service::{authenticate_node, rejection_status};
+use crate::{LocalNode, Refusal};
+
+/// The gRPC status details that mark a response from a node that is still starting. Such a response says
+/// nothing about whether a cluster exists.
+pub(crate) const STARTING_STATUS_DETAILS: &[u8] = b"starting";
+
+/// Handles membership requests from other nodes until this node has joined or bootstrapped a cluster.
+#[derive(Clone, Default)]
+pub struct StartupService {
+    shared: Arc<StartupShared>,
+}
+
+#[derive(Default)]
+struct StartupShared {
+    state: Mutex<StartupState>,
+    evidence_changed: Notify,
+}
+
+#[derive(Default)]
+struct StartupState {
+    /// Set once the disk has shown that this node has never belonged to a cluster.
+    new_node: Option<NewNode>,
+    evidence: ClusterEvidence,
+}
+
+/// The settings of a node that has never belonged to a cluster.
+struct NewNode {
+    local: LocalNode,
+    /// Whether the node will bootstrap the cluster unless it detects an existing one.
+    may_bootstrap: bool,
+}
+
+/// Evidence of an existing cluster, collected from incoming requests.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct ClusterEvidence {
+    /// The name of a cluster member that contacted this node.
+    pub(crate) member_name: Option<String>,
+    /// Whether another node is bootstrapping the cluster and takes precedence over this node.
+    pub(crate) has_rival_bootstrap_node: bool,
+    /// The node addresses that the incoming requests contained.
+    pub(crate) addresses: BTreeSet<String>,
+}
+
+impl StartupService {
+    /// Returns the gRPC service to serve while the node is starting.
+    #[must_use]
+    pub fn service(&self) -> MembershipServiceServer<Self> {
+        MembershipServiceServer::new(self.clone())
+    }
+
+    /// Marks this node as new. From now on, join requests get the response that no cluster exists yet.
+    pub(crate) fn mark_as_new_node(&self, local: &LocalNode, may_bootstrap: bool) {
+        self.shared.state.lock().new_node = Some(NewNode { local: local.clone(), may_bootstrap });
+    }
+
+    /// Returns the evidence of an existing cluster that has been collected so far.
+    pub(crate) fn evidence(&self) -> ClusterEvidence {
+        self.shared.state.lock().evidence.clone()
+    }
+
+    /// Waits until an incoming request adds evidence of an existing cluster.
+    pub(crate) async fn wait_for_evidence(&self) {
+        self.shared.evidence_changed.notified().await;
+    }
+
+    /// Records a request from a cluster member as evidence that the cluster exists. Returns the error status
+    /// to respond with.
+    fn record_member_request<T>(
+        &self,
+        request: &Request<T>,
+        cluster_id: &str,
+        addresses: Vec<String>,
+    ) -> Status {
+        let name = match authenticate_node(request) {
+            Ok((name, _)) => name,
+            Err(status) => return status,
+        };
+        let mut state = self.shared.state.lock();
+        if state.new_node.as_ref().is_some_and(|newcomer| newcomer.local.cluster_id == cluster_id) {
+            state.evidence.member_name = Some(name);
+            state.evidence.addresses.extend(addresses.into_iter().filter(|address| !address.is_empty()));
+            self.shared.evidence_changed.notify_one();
+        }
+        starting_status()
+    }
+
+    fn record_raft_request(&self, request: &Request<RaftRequest>) -> Result<Response<RaftResponse>, Status> {
+        let raft = request.get_ref();
+        Err(self.record_member_request(request, &raft.cluster_id, vec![raft.address.clone()]))
+    }
+}
+
+fn starting_status() -> Status {
+    Status::with_details(Code::Unavailable, "this node is starting", STARTING_STATUS_DETAILS.into())
+}
+
+#[async_trait]
+impl MembershipService for StartupService {
+    async fn join(&self, request: Request<JoinRequest>) -> Result<Response<JoinResponse>, Status> {
+        let (name, _) = authenticate_node(&request)?;
+        let join_request = request.into_inner();
+        let mut state = self.shared.state.lock();
+        let StartupState { new_node: Some(NewNode { local, may_bootstrap }), evidence } = &mut *state else {
+            return Err(starting_status());
+        };
+        if join_request.cluster_id != local.cluster_id {
+            let local_id = &local.cluster_id;
+            let requested_id = &join_request.cluster_id;
+            let message = format!("this node belongs to cluster {local_id:?}, not {requested_id:?}");
+            return Err(Status::failed_precondition(message));
+        }
+        if name == local.name {
+            // The node has reached itself through a seed address that differs from its advertised address.
+            return Err(starting_status());
+        }
+        // Both nodes want to bootstrap. The node whose name sorts first wins, so both sides reach the same
+        // decision.
+        if *may_bootstrap && join_request.founds {
+            // The caller interprets `UNAVAILABLE` as a cluster without a leader, so it joins instead of
+            // bootstrapping.
+            if local.name < name {
+                return Err(Status::unavailable(format!("{} is bootstrapping the cluster", local.name)));
+            }
+            evidence.has_rival_bootstrap_node = true;
+            evidence.addresses.insert(join_request.address);
+            self.shared.evidence_changed.notify_one();
+        }
+        Err(rejection_status(&Refusal::NotFounded))
+    }
+
+    async fn propose(&self, _: Request<ProposeRequest>) -> Result<Response<ProposeResponse>, Status> {
+        Err(starting_status())
+    }
+
+    async fn meet(&self, request: Request<MeetRequest>) -> Result<Response<MeetResponse>, Status> {
+        let meet_request = request.get_ref();
+        // Only a member has a replica ID. A caller with ID 0 just wants the key fingerprint.
+        if meet_request.replica_id > 0 {
+            let addresses =
+                meet_request.announcements.iter().map(|announcement| announcement.address.clone()).collect();
+            return Err(self.record_member_request(&request, &meet_request.cluster_id, addresses));
+        }
+        authenticate_node(&request)?;
+        let state = self.shared.state.lock();
+        let local = state.new_node.as_ref().map(|newcomer| &newcomer.local).ok_or_else(starting_status)?;
+        let key_fingerprint = local.key_fingerprint.map(KeyFingerprint::to_bytes).unwrap_or_default().into();
+        Ok(Response::new(MeetResponse { replica_id: 0, key_fingerprint, announcements: Vec::new() }))
+    }
+
+    async fn append_entries(&self, request: Request<RaftRequest>) -> Result<Response<RaftResponse>, Status> {
+        self.record_raft_request(&request)
+    }
+
+    async fn vote(&self, request: Request<RaftRequest>) -> Result<Response<RaftResponse>, Status> {
+        self.record_raft_request(&request)
+    }
+
+    async fn install_snapshot(
+        &self,
+        request: Request<RaftRequest>,
+    ) -> Result<Response<RaftResponse>, Status> {
+        self.record_raft_request(&request)
+    }
+}
+
+#[deprecated(note = "renamed to `StartupService`")]
+#[doc(hidden)]
+pub type Lobby = StartupService;

@@ -1,0 +1,180 @@
+//! The handle through which the rest of the node uses the membership.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use sojourn_base::env::Environment;
+use sojourn_base::transport::PeerChannels;
+use sojourn_model::session::ReplicaId;
+use sojourn_proto::membership::v1::membership_service_server::MembershipServiceServer;
+use sojourn_storage::store::{Store, StoreError};
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+
+use super::core::MembershipCore;
+use super::service::MembershipRpc;
+use super::{Change, ChangeOutcome, Membership, MembershipConfig, MembershipError, MembershipWatch};
+use super::{LocalNode, StartupService, start};
+
+/// A handle to this node's running membership service. Dropping the handle does not stop the service; call
+/// [`MembershipHandle::shutdown`].
+#[derive(Clone)]
+pub struct MembershipHandle {
+    pub(super) core: Arc<MembershipCore>,
+    pub(super) fatal_error: watch::Receiver<Option<MembershipError>>,
+    pub(super) shutdown_token: CancellationToken,
+}
+
+impl MembershipHandle {
+    /// Bootstraps a cluster, joins one through the seeds, or resumes from disk.
+    ///
+    /// Returns as soon as the node has a replica ID. A bootstrap node also waits until it is the first active
+    /// node. Resuming from disk does not need any other node.
+    ///
+    /// While this function runs, serve [`StartupService::service`] of `startup_service`, because nodes that
+    /// start together ask each other whether a cluster exists. Afterward, serve [`MembershipHandle::service`]
+    /// immediately, because a joining node becomes active only once the leader reaches it.
+    ///
+    /// # Errors
+    /// Fails if a setting is invalid, the disk belongs to another cluster or node, this node was removed, the
+    /// cluster rejects the node, or the node cannot join within `join_timeout_ms`.
+    pub async fn start(
+        local: LocalNode,
+        config: MembershipConfig,
+        store: Arc<dyn Store>,
+        env: Environment,
+        channels: Arc<dyn PeerChannels>,
+        startup_service: &StartupService,
+    ) -> Result<Self, MembershipError> {
+        start::start(local, config, store, env, channels, startup_service).await
+    }
+
+    /// Returns a receiver that provides the current membership and notifies of changes.
+    #[must_use]
+    pub fn watch(&self) -> MembershipWatch {
+        self.core.view.clone()
+    }
+
+    /// Returns this node's current view of the membership.
+    #[must_use]
+    pub fn current(&self) -> Arc<Membership> {
+        self.core.view.borrow().clone()
+    }
+
+    /// Returns this node's replica ID.
+    #[must_use]
+    pub fn replica_id(&self) -> ReplicaId {
+        self.core.replica
+    }
+
+    /// Commits a membership change through the Raft leader.
+    ///
+    /// # Errors
+    /// Fails if the cluster rejects the change, or if no leader commits it within `propose_timeout_ms`. After
+    /// a timeout, the change may still be committed. Changes are idempotent, so it is safe to retry.
+    pub async fn propose(&self, change: &Change) -> Result<ChangeOutcome, MembershipError> {
+        self.propose_within(self.propose_timeout(), change).await
+    }
+
+    /// Commits a membership change like [`Self::propose`], but with the given timeout.
+    ///
+    /// # Errors
+    /// Fails if the cluster rejects the change, or if no leader commits it within `timeout`.
+    pub async fn propose_within(
+        &self,
+        timeout: Duration,
+        change: &Change,
+    ) -> Result<ChangeOutcome, MembershipError> {
+        match self.core.propose_within(timeout, change).await? {
+            ChangeOutcome::Refused(refusal) => Err(refusal.into()),
+            outcome => Ok(outcome),
+        }
+    }
+
+    /// Returns the configured time limit for committing a change.
+    #[must_use]
+    pub fn propose_timeout(&self) -> Duration {
+        Duration::from_millis(self.core.config.propose_timeout_ms)
+    }
+
+    /// Returns the maximum number of Raft voters, according to this node's configuration.
+    #[must_use]
+    pub fn voters_max(&self) -> u32 {
+        self.core.config.voters_max
+    }
+
+    /// Returns the term and index of the last entry in this node's Raft log, or `(0, 0)` if there is none.
+    ///
+    /// # Errors
+    /// Fails if the disk read fails.
+    pub async fn log_end(&self) -> Result<(u64, u64), MembershipError> {
+        self.core.log.last_term_and_index().await
+    }
+
+    /// Reports that the connection to a peer was lost. This node then keeps trying to reach the peer and
+    /// exchange addresses with it.
+    pub fn rediscover_peer(&self, replica: ReplicaId) {
+        self.core.address_exchange.mark_lost(replica);
+    }
+
+    /// Waits until any disk operation of the membership fails, and returns the error.
+    ///
+    /// Raft stops by itself when its own disk operations fail. This method also detects failures in
+    /// [`Self::log_end`] and in saving peer addresses.
+    pub async fn disk_failed(&self) -> StoreError {
+        self.core.disk.wait_for_failure().await
+    }
+
+    /// Waits until this node must stop, for example because it was removed or its disk failed, and returns
+    /// the reason.
+    pub async fn stopped(&self) -> MembershipError {
+        let mut receiver = self.fatal_error.clone();
+        let reason = receiver.wait_for(Option::is_some).await.ok().and_then(|receiver| receiver.clone());
+        reason.unwrap_or(MembershipError::Stopped { detail: "the node is shutting down".to_owned() })
+    }
+
+    /// Returns how many log entries each Raft member is behind the leader. The map is empty unless this node
+    /// is the leader.
+    #[must_use]
+    pub fn lag_entries(&self) -> BTreeMap<ReplicaId, u64> {
+        let metrics = self.core.raft.metrics().borrow().clone();
+        let last = metrics.last_log_index.unwrap_or(0);
+        let lag = |(id, matched): (u64, Option<super::raft_types::LogId>)| {
+            let matched = matched.map_or(0, |matched| matched.index);
+            (super::raft_types::to_replica_id(id), last.saturating_sub(matched))
+        };
+        metrics.replication.unwrap_or_default().into_iter().map(lag).collect()
+    }
+
+    /// Returns the gRPC service for other nodes. Each request must carry a [`crate::security::PeerIdentity`]
+    /// extension.
+    #[must_use]
+    pub fn service(&self) -> MembershipServiceServer<MembershipRpc> {
+        let bytes_max = self.core.config.message_bytes_max;
+        MembershipServiceServer::new(MembershipRpc { core: self.core.clone() })
+            .max_decoding_message_size(bytes_max)
+            .max_encoding_message_size(bytes_max)
+    }
+
+    /// Stops Raft and the background tasks. The node remains a member of the cluster and can restart later.
+    pub async fn shutdown(&self) {
+        self.shutdown_token.cancel();
+        let raft_shutdown = tokio::time::timeout(Duration::from_secs(5), self.core.raft.shutdown());
+        if !matches!(raft_shutdown.await, Ok(Ok(()))) {
+            sojourn_base::warn!("the membership service did not shut down cleanly");
+        }
+    }
+}
+
+#[deprecated(note = "renamed to `MembershipHandle`")]
+#[doc(hidden)]
+pub type Members = MembershipHandle;
+
+impl MembershipHandle {
+    #[deprecated(note = "renamed to `rediscover_peer`")]
+    #[doc(hidden)]
+    pub fn meet_again(&self, replica: ReplicaId) {
+        self.rediscover_peer(replica)
+    }
+}

@@ -1,0 +1,69 @@
+//! Periodically checks whether this node was removed without being notified.
+//!
+//! A node that has no contact with a leader may have been removed while it was unreachable. The leader tries
+//! to notify a removed node only for a limited time, and other nodes do not dial it, so the node must ask.
+//!
+//! After a majority recovery, the leader also contacts the removed nodes. If those nodes ran a recovery of
+//! their own, one of the two sides must stop (see [`super::state::RecoveryGeneration`]).
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::core::MembershipCore;
+use super::start::announce_once;
+use super::{JoinCandidate, MembershipError, NodeState, RecoveryGeneration, Refusal, join};
+
+/// The interval between removal checks, as a multiple of the maximum election timeout.
+const ELECTION_TIMEOUTS_PER_CHECK: u32 = 4;
+
+impl MembershipCore {
+    /// Records the current time as the last contact with a Raft leader.
+    pub(super) fn record_leader_contact(&self) {
+        *self.last_leader_contact_at.lock() = self.env.clock.monotonic();
+    }
+
+    fn has_recent_leader_contact(&self, window: Duration) -> bool {
+        self.env.clock.monotonic().saturating_sub(*self.last_leader_contact_at.lock()) < window
+    }
+
+    /// Returns the addresses of removed nodes, except those that a current member uses. Returns no addresses
+    /// unless the cluster has been through a majority recovery.
+    fn removed_node_addresses(&self) -> Vec<String> {
+        let view = self.view.borrow();
+        if RecoveryGeneration::of_epoch(view.epoch) == RecoveryGeneration::default() {
+            return Vec::new();
+        }
+        let (removed, members): (Vec<_>, Vec<_>) =
+            view.nodes.values().partition(|node| node.state == NodeState::Removed);
+        let in_use: BTreeSet<&String> = members.iter().map(|node| &node.address).collect();
+        removed
+            .iter()
+            .map(|node| &node.address)
+            .filter(|address| !in_use.contains(address))
+            .cloned()
+            .collect()
+    }
+}
+
+/// Runs the periodic removal check until this node is found to be removed or shuts down.
+pub(super) async fn run(core: Arc<MembershipCore>, candidate: JoinCandidate) {
+    let check_interval =
+        Duration::from_millis(core.config.election_timeout_ms_max) * ELECTION_TIMEOUTS_PER_CHECK;
+    loop {
+        tokio::time::sleep(check_interval).await;
+        // A join request doubles as the check: it is idempotent for a member, and is rejected for a removed
+        // node.
+        let outcome = if core.raft.metrics().borrow().state.is_leader() {
+            join::try_join_once(&core.removed_node_addresses(), &candidate, &core.peers).await.map(drop)
+        } else if core.has_recent_leader_contact(check_interval) {
+            continue;
+        } else {
+            announce_once(&core, &candidate).await.map(drop)
+        };
+        if let Err(MembershipError::Refused(Refusal::Removed { replica })) = outcome {
+            core.fatal_error.send_replace(Some(MembershipError::Removed { replica }));
+            return;
+        }
+    }
+}

@@ -1,0 +1,101 @@
+use std::sync::Arc;
+use std::time::Duration;
+
+use sojourn_model::session::ReplicaId;
+
+use super::cluster::{active_count, start_cluster};
+use super::harness::{TestNetwork, TestNode, test_environment};
+use crate::{Change, MembershipError, NodeState, Refusal};
+
+/// Creates a bootstrap node that has no seeds.
+fn bootstrap_node_without_seeds(board: &Arc<TestNetwork>) -> TestNode {
+    let mut founder = TestNode::new(board, "eu-1", "eu");
+    founder.local_node.seeds.clear();
+    founder
+}
+
+#[tokio::test(start_paused = true)]
+async fn bootstrap_node_without_seeds_waits_only_on_first_start() {
+    let mut founder = bootstrap_node_without_seeds(&Arc::default());
+    let clock = test_environment(0).clock;
+    founder.start().await.unwrap();
+    let wait = founder.local_node.bootstrap_wait.unwrap();
+    let first = clock.monotonic();
+    assert!((wait..wait * 2).contains(&first), "{first:?}");
+    founder.stop().await;
+    let stopped = clock.monotonic();
+    founder.start().await.unwrap();
+    let again = clock.monotonic() - stopped;
+    assert!(again < Duration::from_secs(1), "it has founded already: {again:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn wiped_bootstrap_node_detects_cluster_when_members_contact_it() {
+    let mut machines = start_cluster(3, 3).await;
+    machines[0].stop().await;
+    for machine in &machines[1..] {
+        // Replication makes this call when a link closes.
+        machine.membership().rediscover_peer(ReplicaId(1));
+    }
+    let mut wiped = bootstrap_node_without_seeds(&machines[0].network);
+    let refused = wiped.start().await.unwrap_err();
+    assert!(matches!(refused, MembershipError::Refused(Refusal::NameTaken { .. })), "{refused}");
+    assert!(refused.to_string().contains("sojourn node replace eu-1"), "{refused}");
+
+    // The node remembers that the cluster exists, although members stop contacting it once its old replica is
+    // removed.
+    let gone = Change::SetState { replica: ReplicaId(1), state: NodeState::Removed };
+    machines[1].membership().propose(&gone).await.unwrap();
+    wiped.start().await.unwrap();
+    assert_eq!(wiped.membership().replica_id(), ReplicaId(4));
+    wiped.wait_until("let in as a new node", |view| active_count(view) == 3).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn duplicate_cluster_stops_when_original_member_contacts_it() {
+    let mut machines = start_cluster(3, 3).await;
+    machines[0].stop().await;
+    // Use a separate network, so that the node is isolated while it waits to bootstrap.
+    let mut wiped = bootstrap_node_without_seeds(&Arc::default());
+    wiped.start().await.unwrap();
+    wiped.stop().await;
+    wiped.network = machines[1].network.clone();
+    wiped.start().await.unwrap();
+    let stop_reason = wiped.membership().stopped().await;
+    assert!(matches!(stop_reason, MembershipError::FoundedTwice { .. }), "{stop_reason}");
+    assert_eq!(active_count(&machines[1].membership().current()), 3);
+}
+
+#[tokio::test(start_paused = true)]
+async fn bootstrap_node_waits_for_majority_of_seeds() {
+    let board = Arc::new(TestNetwork::default());
+    let names = [("eu-1", "eu"), ("us-1", "us"), ("ap-1", "ap")];
+    let mut machines = names.map(|(name, region)| TestNode::new(&board, name, region));
+    for machine in &mut machines {
+        machine.local_node.seeds = names.iter().map(|(name, _)| format!("{name}:7000")).collect();
+        machine.local_node.bootstrap_wait = None;
+        machine.config.join_timeout_ms = 20_000;
+    }
+    let [eu, us, ap] = &mut machines;
+    let alone = eu.start().await.unwrap_err();
+    assert!(matches!(alone, MembershipError::JoinTimedOut { .. }), "{alone}");
+    let (one, _) = tokio::join!(eu.start(), us.start());
+    assert!(one.is_err(), "one of two others is no majority");
+    let started = tokio::join!(eu.start(), us.start(), ap.start());
+    assert!(matches!(started, (Ok(()), Ok(()), Ok(()))), "{started:?}");
+    ap.wait_until("complete", |view| active_count(view) == 3).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_one_of_two_bootstrap_nodes_creates_cluster() {
+    let board = Arc::new(TestNetwork::default());
+    let mut eu = TestNode::new(&board, "eu-1", "eu");
+    let mut us = TestNode::new(&board, "us-1", "us");
+    us.local_node.bootstrap = true;
+    let started = tokio::join!(us.start(), eu.start());
+    assert!(matches!(started, (Ok(()), Ok(()))), "{started:?}");
+    assert_eq!(eu.membership().replica_id(), ReplicaId(1));
+    for machine in [&eu, &us] {
+        machine.wait_until("of one cluster", |view| active_count(view) == 2).await;
+    }
+}

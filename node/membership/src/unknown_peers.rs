@@ -1,0 +1,111 @@
+//! Verifies peers that send Raft requests before this node knows that they are members.
+//!
+//! A node that was down may be contacted by a leader that joined in the meantime, and it can catch up only by
+//! accepting that leader. However, a certificate does not prove membership: a removed node has one too, and
+//! so may a machine that never joined. This node therefore rejects the request and checks with another
+//! member. The peer retries shortly afterward.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use parking_lot::Mutex;
+use sojourn_model::session::ReplicaId;
+use sojourn_proto::cluster::v1::cluster_service_client::ClusterServiceClient;
+use sojourn_proto::cluster::v1::{self as pb, ListMembersRequest};
+
+use super::core::MembershipCore;
+use super::peers::with_timeout;
+use super::raft_types::RaftPeer;
+use super::{Node, NodeState};
+
+/// The replica ID that a calling node claims, with the name and region from its certificate.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct CallerIdentity {
+    pub(super) replica: ReplicaId,
+    pub(super) name: String,
+    pub(super) region: String,
+}
+
+/// Tracks peers whose membership another member has confirmed, but that this node has not yet learned of
+/// through Raft.
+#[derive(Debug, Default)]
+pub(super) struct PeerVerifier {
+    confirmed_peers: Mutex<BTreeSet<CallerIdentity>>,
+    /// Whether a verification is in progress. Only one runs at a time, however often unknown peers call.
+    is_verifying: AtomicBool,
+}
+
+impl MembershipCore {
+    /// Returns whether another member has confirmed that `caller` belongs to the cluster.
+    pub(super) fn is_confirmed_member(&self, caller: &CallerIdentity) -> bool {
+        self.peer_verifier.confirmed_peers.lock().contains(caller)
+    }
+
+    /// Records the nodes in another member's node list as confirmed members. Removed nodes are skipped.
+    pub(super) fn confirm_members(&self, nodes: &BTreeMap<ReplicaId, Node>) {
+        let members = nodes.values().filter(|node| node.state != NodeState::Removed);
+        let callers = members.map(|node| CallerIdentity {
+            replica: node.replica,
+            name: node.name.clone(),
+            region: node.region.clone(),
+        });
+        self.peer_verifier.confirmed_peers.lock().extend(callers);
+    }
+
+    /// Starts a background task that checks `caller` with other members, unless such a task is already
+    /// running.
+    pub(super) fn verify_in_background(self: &Arc<Self>, caller: CallerIdentity) {
+        if self.peer_verifier.is_verifying.swap(true, Ordering::AcqRel) {
+            return;
+        }
+        let core = self.clone();
+        let verification = async move {
+            if core.is_listed_by_other_member(&caller).await {
+                sojourn_base::info!(
+                    replica = %caller.replica,
+                    name = caller.name,
+                    "another member confirmed that an unknown node belongs to the cluster"
+                );
+                core.peer_verifier.confirmed_peers.lock().insert(caller);
+            }
+            core.peer_verifier.is_verifying.store(false, Ordering::Release);
+        };
+        self.env.spawn.spawn("membership introduction", Box::pin(verification));
+    }
+
+    /// Queries the known members, and returns whether any of them lists `caller` as a member.
+    async fn is_listed_by_other_member(&self, caller: &CallerIdentity) -> bool {
+        let known = self.view.borrow().nodes.clone();
+        // Skip members that have the caller's name, so that a caller cannot vouch for itself.
+        let should_query = |node: &&Node| {
+            node.state != NodeState::Removed && node.replica != self.replica && node.name != caller.name
+        };
+        for node in known.values().filter(should_query) {
+            let peer = RaftPeer::from_node(node);
+            let channel = self.peers.channels.channel(&peer.address, peer.expected_identity());
+            let mut client =
+                ClusterServiceClient::new(channel).max_decoding_message_size(self.peers.message_bytes_max);
+            let response =
+                with_timeout(self.peers.request_timeout, client.list_members(ListMembersRequest {})).await;
+            if response
+                .is_ok_and(|listing| listing.members.iter().any(|member| caller.matches_member(member)))
+            {
+                return true;
+            }
+        }
+        false
+    }
+}
+
+impl CallerIdentity {
+    fn matches_member(&self, member: &pb::Member) -> bool {
+        let is_member = matches!(
+            member.state(),
+            pb::NodeState::Joining | pb::NodeState::Active | pb::NodeState::Draining
+        );
+        is_member
+            && (member.replica_id, &member.name, &member.region)
+                == (u32::from(self.replica.0), &self.name, &self.region)
+    }
+}

@@ -1,0 +1,289 @@
+//! Derives change feed events from the fragments in the replication log.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::session::{AuthBlock, Body, Dot, Members, Name, Register, Session, SessionState, Value};
+
+/// A change feed event: what one write did to a session, and when.
+#[derive(Clone, PartialEq, Eq)]
+pub struct WriteEvent {
+    /// The time of the write according to its origin's clock, in milliseconds since the Unix epoch.
+    ///
+    /// It is 0 if the write changed only counters and sets, which have no timestamps.
+    pub at_ms: u64,
+    /// The kind of event, with its details.
+    pub happened: WriteEventKind,
+}
+
+/// The kinds of change feed events that writes produce.
+#[derive(Clone, PartialEq, Eq)]
+pub enum WriteEventKind {
+    /// The session was created with this content.
+    Created(ContentChanges),
+    /// The session's content was changed.
+    Changed(ContentChanges),
+    /// The session ID was rotated.
+    Rotated {
+        /// Whether the old ID became invalid immediately.
+        without_grace: bool,
+        /// The content changes that the same write made.
+        changed: ContentChanges,
+    },
+    /// A request used a session ID that a rotation had invalidated.
+    Replayed,
+    /// The session was revoked.
+    Revoked {
+        /// The reason given for the revocation.
+        reason: Arc<str>,
+    },
+}
+
+/// The changes that one write made to a session's content.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub struct ContentChanges {
+    /// The changed attributes with their new values. `None` means that the attribute was removed.
+    pub attributes: Vec<(Name, Option<Value>)>,
+    /// The names of the changed counters.
+    pub counters: Vec<Name>,
+    /// The changes to each set.
+    pub sets: Vec<SetChange>,
+    /// The new login, if the write replaced it.
+    pub login: Option<AuthBlock>,
+}
+
+/// The changes that one write made to a set.
+#[derive(Clone, PartialEq, Eq)]
+pub struct SetChange {
+    /// The name of the set.
+    pub name: Name,
+    /// The members that the write added.
+    pub added: Vec<Bytes>,
+    /// The members that the write removed.
+    pub removed: Vec<Bytes>,
+}
+
+/// Derives the change feed event for the write `dot` from its fragment.
+///
+/// Returns `None` for a touch, and for a lapse, because the feed finds expiries by time instead.
+#[must_use]
+pub fn derive_event(fragment: &Session, dot: Dot) -> Option<WriteEvent> {
+    let body = match &fragment.root {
+        SessionState::Revoked(revocation) => {
+            let happened = WriteEventKind::Revoked { reason: revocation.reason.clone() };
+            return Some(WriteEvent { at_ms: revocation.stamp.wall_ms(), happened });
+        }
+        SessionState::Live(body) if body.lapsed.is_some() => return None,
+        SessionState::Live(body) => body,
+    };
+    let (changed, hlc) = extract_changes(body, dot);
+    // Among live fragments, only the one that creates the session is complete.
+    if fragment.complete {
+        let at_ms = fragment.birth.created.wall_ms();
+        return Some(WriteEvent { at_ms, happened: WriteEventKind::Created(changed) });
+    }
+    if let Some(write) = body.ids.writes().iter().find(|write| write.dot == dot) {
+        let happened = WriteEventKind::Rotated { without_grace: write.is_without_grace(), changed };
+        return Some(WriteEvent { at_ms: write.hlc >> 16, happened });
+    }
+    if let Some(mark) = body.replays.marks().iter().find(|mark| mark.dot == dot) {
+        return Some(WriteEvent { at_ms: mark.hlc >> 16, happened: WriteEventKind::Replayed });
+    }
+    let happened = WriteEventKind::Changed(changed.clone());
+    (changed != ContentChanges::default()).then_some(WriteEvent { at_ms: hlc >> 16, happened })
+}
+
+/// Returns the changes that the write `dot` made, and their highest HLC timestamp (0 if none has one).
+fn extract_changes(body: &Body, dot: Dot) -> (ContentChanges, u64) {
+    let mut changed = ContentChanges::default();
+    let mut newest_hlc = 0;
+    for (name, register) in &body.attributes {
+        if let Some((hlc, value)) = find_write(register, dot) {
+            newest_hlc = newest_hlc.max(hlc);
+            changed.attributes.push((name.clone(), value));
+        }
+    }
+    if let Some((hlc, login)) = find_write(&body.auth, dot) {
+        newest_hlc = newest_hlc.max(hlc);
+        changed.login = Some(login.unwrap_or_default());
+    }
+    changed.counters = body.counters.keys().cloned().collect();
+    changed.sets = body.sets.iter().map(|(name, members)| to_set_change(name, members)).collect();
+    (changed, newest_hlc)
+}
+
+/// Returns the HLC timestamp and value of the write `dot`, if the register contains it.
+fn find_write<T: Clone>(register: &Register<T>, dot: Dot) -> Option<(u64, Option<T>)> {
+    let write = register.writes().iter().find(|write| write.dot == dot)?;
+    Some((write.hlc, write.value.clone()))
+}
+
+fn to_set_change(name: &Name, members: &Members) -> SetChange {
+    let (added, removed): (Vec<_>, Vec<_>) = members.iter().partition(|(_, presence)| presence.is_present());
+    let members = |side: Vec<(&Bytes, _)>| side.into_iter().map(|(member, _)| member.clone()).collect();
+    SetChange { name: name.clone(), added: members(added), removed: members(removed) }
+}
+
+#[deprecated(note = "renamed to `WriteEvent`")]
+#[doc(hidden)]
+pub type Told = WriteEvent;
+
+#[deprecated(note = "renamed to `WriteEventKind`")]
+#[doc(hidden)]
+pub type Happened = WriteEventKind;
+
+#[deprecated(note = "renamed to `ContentChanges`")]
+#[doc(hidden)]
+pub type Changed = ContentChanges;
+
+#[deprecated(note = "renamed to `derive_event`")]
+#[doc(hidden)]
+pub fn judge(fragment: &Session, dot: Dot) -> Option<WriteEvent> {
+    derive_event(fragment, dot)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::command::{Changes, Command, Create, Rotate, Update};
+    use crate::session::{SecretHash, SessionLimits, ValueKind};
+    use crate::step::testing::{dot, round_trip_fragment, run_step};
+
+    const NOW_MS: u64 = 1_800_000_000_000;
+
+    fn apply_and_derive_event(
+        state: Option<Session>,
+        command: &Command,
+        seq: u64,
+    ) -> (Session, Option<WriteEvent>) {
+        let dot = dot(3, seq);
+        let step = run_step(state, command, dot, NOW_MS + seq, &SessionLimits::default());
+        let fragment = step.fragment.as_ref().map(round_trip_fragment);
+        (step.state, fragment.and_then(|fragment| derive_event(&fragment, dot)))
+    }
+
+    fn new_session() -> Session {
+        let changes = Changes { add_counters: vec![("n".into(), 1)], ..Changes::default() };
+        let create = Create {
+            namespace: "web".into(),
+            idle_timeout_ms: 100_000,
+            absolute_timeout_ms: 1_000_000,
+            changes,
+        };
+        let (state, event) = apply_and_derive_event(None, &Command::Create(create), 1);
+        let event = event.unwrap();
+        assert_eq!(event.at_ms, NOW_MS + 1);
+        assert!(
+            matches!(event.happened, WriteEventKind::Created(changed) if changed.counters == ["n".into()])
+        );
+        state
+    }
+
+    #[test]
+    fn touch_has_no_event_and_revocation_reports_its_reason() {
+        let state = new_session();
+        let (state, event) = apply_and_derive_event(Some(state), &Command::Touch, 60_000);
+        assert!(event.is_none());
+        let (_, event) =
+            apply_and_derive_event(Some(state), &Command::Revoke { reason: "logout".into() }, 60_001);
+        let event = event.unwrap();
+        assert_eq!(event.at_ms, NOW_MS + 60_001);
+        assert!(matches!(event.happened, WriteEventKind::Revoked { reason } if &*reason == "logout"));
+    }
+
+    #[test]
+    fn reports_rotation_with_its_changes_and_reports_replay() {
+        let changes = Changes { set_attributes: vec![("a".into(), text_value("1"))], ..Changes::default() };
+        for (grace_ms, is_cut) in [(0, true), (10, false)] {
+            let update = Update { changes: changes.clone(), touch: true, ..Update::default() };
+            let rotate = Command::Rotate(Rotate { secret: SecretHash([1; 16]), grace_ms, update });
+            let (state, event) = apply_and_derive_event(Some(new_session()), &rotate, 2);
+            let event = event.unwrap();
+            assert_eq!(event.at_ms, NOW_MS + 2);
+            let WriteEventKind::Rotated { without_grace, changed } = event.happened else {
+                panic!("not rotated")
+            };
+            assert_eq!((without_grace, changed.attributes.len()), (is_cut, 1));
+            let (_, event) = apply_and_derive_event(Some(state), &Command::MarkReplay, 50);
+            assert!(event.is_some_and(
+                |event| event.happened == WriteEventKind::Replayed && event.at_ms == NOW_MS + 50
+            ));
+        }
+    }
+
+    #[test]
+    fn counter_only_write_has_no_timestamp() {
+        let changes = Changes { add_counters: vec![("n".into(), 1)], ..Changes::default() };
+        let (_, event) = apply_and_derive_event(
+            Some(new_session()),
+            &Command::Update(Update { changes, touch: true, ..Update::default() }),
+            2,
+        );
+        let event = event.unwrap();
+        assert_eq!(event.at_ms, 0);
+        assert!(matches!(event.happened, WriteEventKind::Changed(changed) if changed.login.is_none()));
+    }
+
+    fn text_value(text: &str) -> Value {
+        Value { kind: ValueKind::Text, bytes: Bytes::copy_from_slice(text.as_bytes()) }
+    }
+
+    fn attribute_names(range: std::ops::Range<u8>) -> impl Strategy<Value = BTreeSet<String>> {
+        proptest::collection::btree_set(range.prop_map(|number| format!("a{number}")), 0..5)
+    }
+
+    proptest! {
+        /// The event lists exactly what the write changed, regardless of the session's earlier content.
+        #[test]
+        fn event_lists_exactly_the_changes(
+            writes in proptest::collection::vec((attribute_names(0..6), attribute_names(6..12), 0u8..3, any::<bool>()), 1..12),
+        ) {
+            let mut state = new_session();
+            for (number, (set, remove, members, login)) in writes.into_iter().enumerate() {
+                let before = state.body().unwrap().clone();
+                let held = |name: &String| {
+                    before.attributes.get(name.as_str()).is_some_and(|held| held.value().is_some())
+                };
+                let present = |member: &[u8]| {
+                    before.sets.get("s").and_then(|set| set.get(member)).is_some_and(|it| it.is_present())
+                };
+                // Even writes set the names in `remove`, so that odd writes have something to remove.
+                let (set, remove) = if number % 2 == 0 { (&set | &remove, BTreeSet::new()) } else { (set, remove) };
+                let add: Vec<Bytes> = (0..members).map(|member| Bytes::from(vec![member])).collect();
+                let gone: Vec<Bytes> = (members..3).map(|member| Bytes::from(vec![member])).collect();
+                let changes = Changes {
+                    set_attributes: set.iter().map(|name| (name.as_str().into(), text_value(name))).collect(),
+                    remove_attributes: remove.iter().map(|name| name.as_str().into()).collect(),
+                    add_counters: Vec::new(),
+                    change_sets: vec![crate::command::SetChange { name: "s".into(), add: add.clone(), remove: gone.clone() }],
+                    set_auth: login.then(|| AuthBlock { principal: "ada".into(), ..AuthBlock::default() }),
+                };
+                let command = Command::Update(Update { changes, touch: true, ..Update::default() });
+                let (after, told) = apply_and_derive_event(Some(state), &command, 2 + number as u64);
+                let wanted: BTreeSet<String> =
+                    set.iter().cloned().chain(remove.into_iter().filter(held)).collect();
+                let changed = match told.map(|told| told.happened) {
+                    Some(WriteEventKind::Changed(changed)) => changed,
+                    None => ContentChanges::default(),
+                    Some(_) => panic!("neither made nor ended"),
+                };
+                let told: BTreeSet<String> =
+                    changed.attributes.iter().map(|(name, _)| name.to_string()).collect();
+                prop_assert_eq!(told, wanted);
+                for (name, value) in &changed.attributes {
+                    prop_assert_eq!(value.is_some(), set.contains(&**name));
+                }
+                let removed: Vec<Bytes> = gone.into_iter().filter(|member| present(member)).collect();
+                let told = changed.sets.first().map(|set| (set.added.clone(), set.removed.clone()));
+                prop_assert_eq!(told.unwrap_or_default(), (add, removed));
+                prop_assert_eq!(changed.login.is_some(), login);
+                state = after;
+            }
+        }
+    }
+}

@@ -1,0 +1,79 @@
+//! Imports an exported session by merging it into the local state. This module is pure: it uses no clock,
+//! randomness or I/O.
+
+use super::{StepContext, StepError, StepOutput};
+use crate::command::Reply;
+use crate::session::{Liveness, Session, SessionState};
+use crate::validate::limits::check_entry_counts;
+use crate::validate::replicated::{LocalWrites, newest_hlc, validate_state};
+
+/// Merges an exported session into the existing state. The fragment is the entire imported state, because
+/// other replicas have no other way to receive its writes.
+///
+/// Tombstones and expired states are merged too, so that an older export cannot resurrect a session that has
+/// ended in a newer one.
+pub(super) fn import_session(
+    existing: Option<Session>,
+    imported: &Session,
+    ctx: &StepContext<'_>,
+) -> Result<StepOutput, StepError> {
+    let mut imported = imported.clone();
+    if let SessionState::Revoked(revocation) = &mut imported.root {
+        // A receipt waits for the revocation's dot, so that dot must be a write that this cluster replicates.
+        (revocation.stamp.origin, revocation.seq) = (ctx.dot.origin, ctx.dot.seq);
+    }
+    validate_import(&imported, ctx)?;
+    let Some(mut state) = existing else { return finish_import(imported.clone(), Some(imported), ctx) };
+    let is_tombstone = imported.body().is_none();
+    match state.liveness(ctx.now_ms) {
+        Liveness::Revoked if imported.birth.generation > state.birth.generation => {}
+        Liveness::Revoked => return Err(StepError::Revoked),
+        Liveness::Partial if !is_tombstone => return Err(StepError::Partial),
+        // Sessions that two clusters created independently under the same key must not be merged. The
+        // exception is a tombstone with the same creation time: it is this session, imported into another
+        // cluster and revoked there.
+        _ if state.birth.created.origin.is_foreign() != imported.birth.created.origin.is_foreign()
+            && !(is_tombstone && state.birth.created.hlc == imported.birth.created.hlc) =>
+        {
+            return Err(StepError::AlreadyExists);
+        }
+        Liveness::Live | Liveness::Expired | Liveness::Partial => {}
+    }
+    let before = state.clone();
+    state.merge(imported.clone());
+    let fragment = (state != before).then_some(imported);
+    finish_import(state, fragment, ctx)
+}
+
+fn finish_import(
+    state: Session,
+    fragment: Option<Session>,
+    ctx: &StepContext<'_>,
+) -> Result<StepOutput, StepError> {
+    let is_not_live = state.liveness(ctx.now_ms) != Liveness::Live;
+    // An ended session is worth storing only while it is retained, and only if it can end an older copy that
+    // is still live.
+    if is_not_live && (state.retained_until_ms() <= ctx.now_ms || !state.may_end_earlier_copies()) {
+        return Err(StepError::Expired);
+    }
+    if let Some(body) = state.body() {
+        check_entry_counts(body, &ctx.unread, ctx.limits)?;
+    }
+    Ok(StepOutput { state, fragment, reply: Reply::Merged })
+}
+
+fn validate_import(imported: &Session, ctx: &StepContext<'_>) -> Result<(), StepError> {
+    let invalid_state = |detail: String| StepError::InvalidArgument { field: "state", detail };
+    if !imported.complete {
+        return Err(invalid_state("must be a complete session".into()));
+    }
+    if imported.body().is_some() {
+        let local_writes = LocalWrites { origin: ctx.dot.origin, last_seq: ctx.dot.seq.saturating_sub(1) };
+        validate_state(imported, local_writes).map_err(|invalid| invalid_state(invalid.to_string()))?;
+    }
+    // Other nodes would defer a write with a future timestamp.
+    if newest_hlc(imported) > ctx.stamp.hlc {
+        return Err(invalid_state("has a timestamp ahead of this node's clock".into()));
+    }
+    Ok(())
+}

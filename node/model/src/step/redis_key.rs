@@ -1,0 +1,129 @@
+//! Applies one write to a Redis key: an update of its current generation, a new generation, or a tombstone.
+//! This module is pure: it uses no clock, randomness or I/O.
+
+use super::{StepContext, StepError, StepOutput, build_fragment, revocation_reply};
+use crate::command::{GenerationCause, KeyAction, KeyWrite, NewGeneration, Reply, TtlChange};
+use crate::session::retention::OPEN_ENDED_MS;
+use crate::session::{Body, CreationMetadata, Generation, Revocation, Session, SessionState};
+use crate::validate::limits::check_entry_counts;
+
+/// The revocation reason that is stored in the tombstone of a deleted Redis key.
+pub const REDIS_DELETE_REASON: &str = "redis.del";
+
+/// Applies a write to a Redis key. Returns [`StepError::RevokeResult`] if a delete or a newer generation has
+/// arrived since the writer read the key.
+pub(super) fn apply_key_write(
+    state: Option<Session>,
+    write: &KeyWrite,
+    ctx: &StepContext<'_>,
+) -> Result<StepOutput, StepError> {
+    match &write.action {
+        KeyAction::Change => update_generation(state.ok_or(StepError::Revoked)?, write, ctx),
+        KeyAction::Begin(birth) => start_generation(state, birth, write, ctx),
+        KeyAction::Delete { namespace, raises_epoch } => {
+            // Write a tombstone even if the key is unknown here, because another replica may have it.
+            let mut birth = state.map_or_else(
+                || CreationMetadata {
+                    namespace: namespace.clone(),
+                    created: ctx.stamp,
+                    absolute_deadline_ms: ctx.stamp.wall_ms().saturating_add(OPEN_ENDED_MS),
+                    idle_timeout_ms: 0,
+                    generation: Generation::NONE,
+                    tag: 0,
+                },
+                |state| state.birth,
+            );
+            if *raises_epoch || birth.generation != Generation::NONE {
+                birth.generation = birth.generation.after_delete(ctx.stamp.hlc);
+            }
+            let revocation =
+                Revocation { stamp: ctx.stamp, seq: ctx.dot.seq, reason: REDIS_DELETE_REASON.into() };
+            let reply = revocation_reply(&revocation);
+            let tombstone = Session { birth, complete: true, root: SessionState::Revoked(revocation) };
+            Ok(StepOutput { state: tombstone.clone(), fragment: Some(tombstone), reply })
+        }
+    }
+}
+
+/// Updates the generation that the writer read. The deadline is not checked again, because the write takes
+/// effect as of that read, when the key was live.
+fn update_generation(
+    mut state: Session,
+    write: &KeyWrite,
+    ctx: &StepContext<'_>,
+) -> Result<StepOutput, StepError> {
+    if state.birth.generation != write.generation || state.has_ended() || !state.complete {
+        return Err(StepError::Revoked);
+    }
+    let idle_timeout_ms = state.idle_timeout_ms();
+    let SessionState::Live(body) = &mut state.root else { return Err(StepError::Revoked) };
+    let fragment = build_key_fragment(body, idle_timeout_ms, write, ctx)?;
+    body.merge(fragment.clone());
+    check_entry_counts(body, &ctx.unread, ctx.limits)?;
+    let fragment = Some(state.fragment(fragment));
+    Ok(StepOutput { state, fragment, reply: Reply::Updated })
+}
+
+fn start_generation(
+    existing: Option<Session>,
+    birth: &NewGeneration,
+    write: &KeyWrite,
+    ctx: &StepContext<'_>,
+) -> Result<StepOutput, StepError> {
+    let generation = match birth.succession {
+        GenerationCause::SingleUse => Generation::NONE,
+        GenerationCause::Recreation => write.generation.recreated(write.now_ms),
+        GenerationCause::Compaction => write.generation.renewed(),
+        GenerationCause::Delete => write.generation.after_delete(ctx.stamp.hlc).renewed(),
+    };
+    let mut body = Body { last_seen_ms: write.now_ms, ..Body::default() };
+    body.merge(build_key_fragment(&body, birth.idle_timeout_ms, write, ctx)?);
+    check_entry_counts(&body, &ctx.unread, ctx.limits)?;
+    let birth = CreationMetadata {
+        namespace: birth.namespace.clone(),
+        created: ctx.stamp,
+        absolute_deadline_ms: ctx.stamp.wall_ms().saturating_add(birth.absolute_timeout_ms),
+        idle_timeout_ms: birth.idle_timeout_ms,
+        generation,
+        tag: if generation == Generation::NONE { 0 } else { birth.tag },
+    };
+    let created = Session { birth, complete: true, root: SessionState::Live(body) };
+    let mut state = created.clone();
+    // Let the merge decide between the generations. If the existing record wins, the write is stale and is
+    // rejected.
+    if let Some(existing) = existing {
+        state.merge(existing);
+    }
+    if state.birth.generation != generation || state.has_ended() {
+        return Err(StepError::Revoked);
+    }
+    Ok(StepOutput { state, fragment: Some(created), reply: Reply::Created })
+}
+
+fn build_key_fragment(
+    body: &Body,
+    idle_timeout_ms: u64,
+    write: &KeyWrite,
+    ctx: &StepContext<'_>,
+) -> Result<Body, StepError> {
+    let mut fragment = build_fragment(body, &write.changes, ctx)?;
+    let timeout_ms = match write.ttl {
+        TtlChange::Keep => return Ok(fragment),
+        TtlChange::Set(ttl_ms) => Some(idle_timeout_for_ttl(ttl_ms, write.now_ms, body.last_seen_ms)),
+        TtlChange::Pin => Some(OPEN_ENDED_MS),
+        TtlChange::Unpin => None,
+    };
+    fragment.last_seen_ms = write.now_ms;
+    if timeout_ms != Some(idle_timeout_ms) || write.ttl == TtlChange::Pin {
+        fragment.idle_timeout_ms = body.idle_timeout_ms.write(ctx.dot, ctx.stamp.hlc, timeout_ms);
+    }
+    Ok(fragment)
+}
+
+/// Returns the idle timeout that makes a key expire `ttl_ms` after `now_ms`.
+///
+/// The timeout counts from the last touch, which never moves backward. A node with a faster clock may have
+/// set that touch later than `now_ms`, so the difference is subtracted.
+pub(super) fn idle_timeout_for_ttl(ttl_ms: u64, now_ms: u64, last_seen_ms: u64) -> u64 {
+    if ttl_ms == OPEN_ENDED_MS { ttl_ms } else { ttl_ms.saturating_sub(last_seen_ms.saturating_sub(now_ms)) }
+}

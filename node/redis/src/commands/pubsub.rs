@@ -1,0 +1,122 @@
+//! The pub/sub commands: `SUBSCRIBE` and its variants, `PUBLISH` and `PUBSUB`.
+
+use bytes::Bytes;
+use sojourn_replication::Broadcast;
+use sojourn_service::access::Role;
+use sojourn_service::service::Permit;
+
+use super::Command;
+use super::arguments::{count_reply, escape_for_error, uppercase_keyword, wrong_arity_error};
+use crate::channels::{CHANNEL_NAME_BYTES_MAX, Message, Subscriber, SubscriptionKind, key_event_database};
+use crate::client::ClientContext;
+use crate::connection::Connection;
+use crate::error::{CommandResult, error};
+use crate::protocol::Reply;
+
+/// The commands that a RESP2 client may send while it is subscribed, in addition to `PING` and the
+/// subscription commands.
+const ALLOWED_WHILE_SUBSCRIBED: [&str; 3] = ["quit", "reset", "hello"];
+
+impl Connection {
+    /// Handles the subscribe and unsubscribe commands, and the restrictions of RESP2 subscribed mode. Returns
+    /// `None` if the command should be dispatched normally.
+    pub(crate) fn try_run_subscription_command(
+        &mut self,
+        command: Command,
+        names: &[Bytes],
+    ) -> Option<Vec<Reply>> {
+        let (kind, is_subscribe) = match command.name {
+            _ if self.multi.is_open() => return None,
+            "subscribe" => (SubscriptionKind::Channel, true),
+            "psubscribe" => (SubscriptionKind::Pattern, true),
+            "unsubscribe" => (SubscriptionKind::Channel, false),
+            "punsubscribe" => (SubscriptionKind::Pattern, false),
+            "ping" if self.is_in_subscribed_mode() => {
+                let message = names.first().cloned().unwrap_or_default();
+                return Some(vec![Reply::Array(vec![Reply::bulk("pong"), Reply::Bulk(message)])]);
+            }
+            name if self.is_in_subscribed_mode() && !ALLOWED_WHILE_SUBSCRIBED.contains(&name) => {
+                let allowed = "only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context";
+                return Some(vec![Reply::Error(format!("ERR Can't execute '{name}': {allowed}"))]);
+            }
+            _ => return None,
+        };
+        let channels = &self.client.shared.channels;
+        if !is_subscribe {
+            return Some(channels.unsubscribe(&mut self.subscriber, kind, names));
+        }
+        if let Err(denied) = self.client.authorize_subscription(command, names) {
+            return Some(vec![denied]);
+        }
+        let create =
+            || Subscriber::new(self.id, self.client.caller.clone(), self.client.buffer_account.clone());
+        let subscribe = |name| channels.subscribe(&mut self.subscriber, create, kind, name);
+        Some(names.iter().map(subscribe).map(|result| result.unwrap_or_else(|rejected| rejected)).collect())
+    }
+}
+
+impl ClientContext {
+    /// Checks the grant and the rate limit for a subscription. A grant for any database is enough, because
+    /// subscribers often stay in database 0 even if the application uses another one.
+    fn authorize_subscription(&self, command: Command, names: &[Bytes]) -> CommandResult<()> {
+        // Sentinel clients subscribe to events such as `+switch-master` even as read-only users, so only the
+        // rate limit applies.
+        if names.iter().all(|name| name.starts_with(b"+") || name.starts_with(b"-")) {
+            return Ok(self.caller.throttle()?);
+        }
+        let granted =
+            self.shared.namespaces.iter().find(|namespace| self.caller.has_role(Role::App, namespace));
+        Permit::acquire(
+            &self.caller,
+            command.audit_name(),
+            Role::App,
+            granted.map_or(self.namespace(), String::as_str),
+        )?;
+        Ok(())
+    }
+
+    /// Builds a message to publish, and checks its size. A keyspace event gets the namespace of the database
+    /// in its channel name, so that other tenants cannot forge it.
+    pub(super) fn build_message(&self, channel: Bytes, payload: Bytes) -> CommandResult<Message> {
+        let event_namespace =
+            key_event_database(&channel).and_then(|database| self.shared.namespaces.get(database));
+        let message = Message {
+            namespace: event_namespace.map_or(self.namespace(), String::as_str).to_owned(),
+            channel,
+            payload,
+        };
+        if !message.is_within_limits() {
+            return error(format!(
+                "ERR a message and its channel name may have at most {} bytes together, and the name at most \
+                 {CHANNEL_NAME_BYTES_MAX}",
+                Broadcast::BYTES_MAX
+            ));
+        }
+        Ok(message)
+    }
+
+    /// Runs `PUBLISH` or `PUBSUB`. `parts` contains the arguments without the command name.
+    pub(crate) fn run_pubsub_command(&self, command: Command, parts: &[Bytes]) -> CommandResult {
+        let channels = &self.shared.channels;
+        if let ("publish", [channel, payload]) = (command.name, parts) {
+            let message = self.build_message(channel.clone(), payload.clone())?;
+            Permit::acquire(&self.caller, command.audit_name(), Role::App, &message.namespace)?;
+            return Ok(count_reply(channels.publish(message)));
+        }
+        self.request_permit(command.audit_name(), Role::App)?;
+        let namespace = self.namespace();
+        match parts {
+            [action, names @ ..] => match uppercase_keyword(action).as_ref() {
+                "NUMPAT" => Ok(count_reply(channels.count_patterns(namespace))),
+                "NUMSUB" => {
+                    let name_and_count = |name: &Bytes| {
+                        [Reply::Bulk(name.clone()), count_reply(channels.count_subscribers(namespace, name))]
+                    };
+                    Ok(Reply::Array(names.iter().flat_map(name_and_count).collect()))
+                }
+                _ => error(format!("ERR unknown subcommand '{}' for PUBSUB", escape_for_error(action))),
+            },
+            [] => wrong_arity_error(command.name),
+        }
+    }
+}

@@ -1,0 +1,277 @@
+//! Starts key commands. Each command is first attempted synchronously. A command that must wait continues in
+//! its own task, so that it does not block the commands behind it.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use smallvec::SmallVec;
+use sojourn_base::telemetry::CommandTally;
+use sojourn_model::session::Key;
+use sojourn_service::service::Permit;
+use sojourn_service::service::keys::{AttemptError, Batch, PREFETCH_BATCH_SIZE, Wait};
+use tokio::sync::oneshot;
+
+use super::Connection;
+use super::pipeline::{KeyUsage, Pipeline};
+use crate::client::{ClientContext, WatchedVersions};
+use crate::commands::{Args, Command, KeyCommand, borrow_args};
+use crate::error::CommandResult;
+use crate::keyspace::Transaction;
+use crate::protocol::{CommandReader, ProtocolVersion, RawCommand, Reply};
+
+/// The connection's next step after it has started a batch of single-key commands.
+pub(super) enum NextStep {
+    Continue,
+    /// Yield to other connections, because the batch was large.
+    Yield,
+    /// Dispatch the next command individually, because it cannot be batched or must wait for an earlier
+    /// command.
+    DispatchOne,
+}
+
+/// A key command with its arguments.
+#[derive(Clone, Copy)]
+struct KeyRequest<'a> {
+    command: Command,
+    key_command: &'static KeyCommand,
+    args: Args<'a>,
+}
+
+/// A single-key command whose arguments are still in the receive buffer.
+struct BufferedCommand<'a> {
+    key: Key,
+    command: Command,
+    key_command: &'static KeyCommand,
+    parts: RawCommand<'a>,
+}
+
+/// Returns the command and its key name, or `None` unless it is a valid single-key command.
+#[inline]
+fn parse_single_key_command(parts: RawCommand<'_>) -> Option<(Command, &'static KeyCommand, &[u8])> {
+    let mut parts = parts.iter();
+    let count = parts.len();
+    let (command, key_command) = Command::find_single_key(parts.next()?, count)?;
+    Some((command, key_command, parts.next()?))
+}
+
+impl Connection {
+    /// Starts the received single-key commands as one batch. Stops at the first other command, at a conflict
+    /// with an in-flight command, or when the pipeline is full.
+    pub(super) fn start_batch(&mut self, reader: &mut CommandReader) -> NextStep {
+        if !self.is_authenticated() || self.multi.is_open() || self.is_in_subscribed_mode() {
+            return NextStep::DispatchOne;
+        }
+        let keys = &self.client.shared.key_service;
+        let first = reader.commands().next().and_then(parse_single_key_command);
+        let Some(mut batch) = first.and_then(|_| keys.begin_batch(self.client.namespace())) else {
+            return NextStep::DispatchOne;
+        };
+        // Reserve space for typical replies: a session for a command with one argument, such as `GET`, and a
+        // short status for the others.
+        let reply_bytes = |parts: RawCommand<'_>| if parts.iter().len() == 2 { 768 } else { 8 };
+        self.pipeline.newest_replies.reserve(reader.commands().map(reply_bytes).sum());
+        let mut tally = keys.counters().redis().tally();
+        let mut started = 0;
+        let mut commands = reader.commands();
+        let mut is_exhausted = false;
+        let mut group = SmallVec::<[BufferedCommand<'_>; PREFETCH_BATCH_SIZE]>::new();
+        let mut args = SmallVec::<[&[u8]; 6]>::new();
+        let next = 'burst: loop {
+            // Process commands in groups, so that the records of each group are prefetched into the CPU cache
+            // together.
+            group.clear();
+            while !is_exhausted && group.len() < PREFETCH_BATCH_SIZE {
+                match commands.next().and_then(|parts| Some((parts, parse_single_key_command(parts)?))) {
+                    Some((parts, (command, key_command, name))) => {
+                        group.push(BufferedCommand {
+                            key: batch.locate_and_prefetch(name),
+                            command,
+                            key_command,
+                            parts,
+                        });
+                    }
+                    None => is_exhausted = true,
+                }
+            }
+            if group.is_empty() {
+                break if started < PREFETCH_BATCH_SIZE { NextStep::Continue } else { NextStep::Yield };
+            }
+            batch
+                .prefetch(group.iter().map(|received| (received.key, received.key_command.access.may_write)));
+            for &BufferedCommand { key, command, key_command, parts } in &group {
+                if self.pipeline.has_conflict(&[key], key_command.access.may_write) {
+                    break 'burst if started == 0 { NextStep::DispatchOne } else { NextStep::Continue };
+                }
+                args.clear();
+                parts.iter().for_each(|part| args.push(part));
+                let request = KeyRequest { command, key_command, args: &args };
+                attempt_or_spawn(
+                    &self.client,
+                    &mut self.pipeline,
+                    self.protocol_version,
+                    (&mut batch, &mut tally),
+                    key,
+                    request,
+                );
+                started += 1;
+                if !self.pipeline.has_capacity() {
+                    break 'burst NextStep::Continue;
+                }
+            }
+        };
+        // Release the borrows of `reader` before it is advanced.
+        drop((batch, tally, group, args, commands));
+        reader.consume(started);
+        next
+    }
+
+    /// Starts a command with any number of keys, after waiting for the earlier commands that conflict with
+    /// it.
+    pub(super) async fn start_key_command(
+        &mut self,
+        command: Command,
+        key_command: &'static KeyCommand,
+        args: Args<'_>,
+    ) {
+        let client = &self.client;
+        let mut keys: SmallVec<[Key; 1]> = key_command
+            .key_names(args)
+            .map(|name| client.shared.key_service.record_key(client.namespace(), name))
+            .collect();
+        keys.sort_unstable();
+        self.pipeline.wait_for_conflicts(&keys, key_command.access.may_write).await;
+        let request = KeyRequest { command, key_command, args };
+        if let [key] = keys[..]
+            && let Some(mut batch) = client.shared.key_service.begin_batch(client.namespace())
+        {
+            let mut tally = client.shared.key_service.counters().redis().tally();
+            return attempt_or_spawn(
+                client,
+                &mut self.pipeline,
+                self.protocol_version,
+                (&mut batch, &mut tally),
+                key,
+                request,
+            );
+        }
+        match client.request_permit(command.audit_name(), key_command.required_role()) {
+            Ok(permit) => spawn_command(
+                client,
+                &mut self.pipeline,
+                self.protocol_version,
+                (permit, None),
+                keys,
+                request,
+            ),
+            Err(denied) => self.queue_reply(command, &denied),
+        }
+    }
+}
+
+/// Tries to run a single-key command synchronously, and appends its reply to the pipeline. Spawns a task if
+/// the command must wait.
+#[inline]
+fn attempt_or_spawn(
+    client: &Arc<ClientContext>,
+    pipeline: &mut Pipeline,
+    version: ProtocolVersion,
+    (batch, tally): (&mut Batch<'_>, &mut CommandTally<'_>),
+    key: Key,
+    request: KeyRequest<'_>,
+) {
+    let KeyRequest { command, key_command, args } = request;
+    let reply_start = pipeline.newest_replies.len();
+    let mut outcome: CommandResult<()> = Ok(());
+    match client.request_permit(command.audit_name(), key_command.required_role()) {
+        Ok(permit) => {
+            let mut planner = client.planner();
+            let attempted = batch.attempt(
+                &permit,
+                key,
+                key_command.access,
+                &mut pipeline.unacknowledged_writes,
+                |opened, context| {
+                    let mut transaction = Transaction::for_single_key(args[1], context);
+                    if let Err(error) = transaction.key(args[1]).load(opened) {
+                        outcome = Err(error);
+                        return None;
+                    }
+                    match key_command.run(&mut transaction, args) {
+                        Ok(output) => output.write(version, &mut pipeline.newest_replies),
+                        Err(error) => outcome = Err(error),
+                    }
+                    transaction.finish_single_key(&mut planner)
+                },
+            );
+            match attempted {
+                Ok(()) => client.apply_effects(planner.effects),
+                Err(AttemptError::Failed(failure)) => outcome = Err(failure.into()),
+                Err(AttemptError::Wait(wait)) => {
+                    // The attempt may already have written a reply, but it changed nothing. The task produces
+                    // the real reply.
+                    pipeline.newest_replies.truncate(reply_start);
+                    return spawn_command(
+                        client,
+                        pipeline,
+                        version,
+                        (permit, Some(wait)),
+                        smallvec::smallvec![key],
+                        request,
+                    );
+                }
+            }
+        }
+        Err(denied) => outcome = Err(denied),
+    }
+    tally.add(command.index, outcome.is_err());
+    if let Err(error) = outcome {
+        // The write can fail after the handler has written a success reply, so remove that reply first.
+        pipeline.newest_replies.truncate(reply_start);
+        error.write(version, &mut pipeline.newest_replies);
+    }
+}
+
+/// Runs a key command in its own task, and adds its pending reply to the pipeline. The task completes even if
+/// the client disconnects, so that it releases its locks.
+fn spawn_command(
+    client: &Arc<ClientContext>,
+    pipeline: &mut Pipeline,
+    version: ProtocolVersion,
+    (permit, wait): (Permit<'_>, Option<Wait>),
+    keys: SmallVec<[Key; 1]>,
+    request: KeyRequest<'_>,
+) {
+    let KeyRequest { command, key_command, .. } = request;
+    let parts: Vec<Bytes> = request.args.iter().map(|part| Bytes::copy_from_slice(part)).collect();
+    let bytes = parts.iter().map(Bytes::len).sum();
+    let permit = permit.into_owned();
+    let (reply_tx, reply) = oneshot::channel();
+    let task_client = client.clone();
+    let run = async move {
+        let args = borrow_args(&parts);
+        let names: Vec<Bytes> = key_command.key_names(&args).map(Bytes::copy_from_slice).collect();
+        let run = |keys: &mut Transaction<'_>| {
+            Ok(key_command.run(keys, &args).map_or_else(|error| error, |output| output.into_reply()))
+        };
+        let outcome = task_client
+            .run_transaction(&permit, names, (key_command.access, wait), &WatchedVersions::new(), run)
+            .await;
+        let reply = outcome.unwrap_or_else(Some).unwrap_or(Reply::Nil);
+        task_client.record_command_stats(command, &reply);
+        let mut out = Vec::new();
+        reply.write(version, &mut out);
+        // The charge travels with the reply, so the reply counts against the memory budget until the pipeline
+        // receives it.
+        let charge = task_client.buffer_account.charge(out.len());
+        // Sending fails only if the connection has closed.
+        drop(reply_tx.send((out, charge)));
+    };
+    client.shared.env.spawn.spawn("redis.command", Box::pin(run));
+    let footprint = KeyUsage { keys, writes: key_command.access.may_write };
+    pipeline.enqueue_pending_reply(
+        &client.shared.key_service,
+        footprint,
+        bytes,
+        Box::pin(async { reply.await.ok().map(|(out, _)| out) }),
+    );
+}

@@ -1,0 +1,358 @@
+//! Parses commands, which are either arrays of bulk strings or inline commands (plain text lines). The
+//! *parts* of a command are its name and its arguments.
+//!
+//! This module is pure: it uses no clock, randomness or I/O.
+
+use std::collections::VecDeque;
+use std::ops::Range;
+
+use bytes::Bytes;
+
+/// The maximum length of an inline command or a length header, in bytes.
+const LINE_BYTES_MAX: usize = 64 << 10;
+/// The maximum number of digits in a length header. Without this limit, leading zeros could fill the buffer.
+const DIGITS_MAX: usize = 18;
+/// The capacity that the list of argument ranges keeps while a connection is idle.
+const IDLE_PARTS_CAPACITY: usize = 128;
+const RECEIVE_BUFFER_BYTES: usize = 12 << 10;
+
+/// The limits that the parser enforces on incoming commands.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct CommandLimits {
+    /// The maximum number of arguments in a command, including the command name.
+    pub(crate) parts_max: usize,
+    /// The maximum total size of a command's name and arguments, in bytes.
+    pub(crate) bytes_max: usize,
+    /// The maximum number of commands that are parsed ahead of their execution.
+    pub(crate) read_ahead_max: usize,
+}
+
+/// An incremental command parser that buffers the received commands until they are executed. The input may be
+/// split at any byte.
+#[derive(Debug, Default)]
+pub(crate) struct CommandReader {
+    input: Vec<u8>,
+    /// The offset in `input` up to which the bytes have been parsed.
+    parse_offset: usize,
+    /// The byte range in `input` of each parsed command name and argument.
+    part_ranges: Vec<Range<usize>>,
+    /// The complete commands, each as a range of indexes into `part_ranges`.
+    commands: VecDeque<Range<usize>>,
+    /// The index in `part_ranges` at which the incomplete command starts.
+    partial_command_start: usize,
+    /// The number of bulk strings that the incomplete command still needs.
+    parts_left: usize,
+    partial_command_bytes: usize,
+    /// The protocol error that follows the complete commands. It is reported once those commands have been
+    /// consumed.
+    error: Option<String>,
+}
+
+/// A command's name and arguments, borrowed from the receive buffer.
+#[derive(Clone, Copy)]
+pub(crate) struct RawCommand<'a> {
+    input: &'a [u8],
+    ranges: &'a [Range<usize>],
+}
+
+impl<'a> RawCommand<'a> {
+    #[inline]
+    pub(crate) fn iter(self) -> impl ExactSizeIterator<Item = &'a [u8]> {
+        self.ranges.iter().map(move |range| &self.input[range.clone()])
+    }
+}
+
+impl CommandReader {
+    /// Drops the consumed bytes, and calls `receive` to append new input. Must be called only when no
+    /// complete command is left.
+    ///
+    /// An idle connection frees its buffer. Active connections therefore reuse the same few allocations,
+    /// which stay in the CPU cache.
+    pub(crate) fn receive<T>(&mut self, receive: impl FnOnce(&mut Vec<u8>) -> T) -> T {
+        let consumed = self.part_ranges.first().map_or(self.parse_offset, |part| part.start);
+        if consumed > 0 {
+            self.input.drain(..consumed);
+            self.part_ranges.iter_mut().for_each(|part| *part = part.start - consumed..part.end - consumed);
+            self.parse_offset -= consumed;
+        }
+        self.input.reserve(RECEIVE_BUFFER_BYTES);
+        let received = receive(&mut self.input);
+        if self.input.is_empty() {
+            self.input = Vec::new();
+            self.part_ranges.shrink_to(IDLE_PARTS_CAPACITY);
+        }
+        received
+    }
+
+    /// Parses more commands if none are queued. Returns whether a complete command is available.
+    ///
+    /// # Errors
+    /// Returns the Redis error text if the input is malformed or exceeds a limit. The rest of the input
+    /// cannot be parsed after an error.
+    pub(crate) fn parse_commands(&mut self, limits: CommandLimits) -> Result<bool, String> {
+        if self.commands.is_empty() && self.error.is_none() {
+            self.part_ranges.drain(..std::mem::take(&mut self.partial_command_start));
+            self.error = self.parse_ahead(limits).err();
+        }
+        if self.commands.is_empty() { self.error.clone().map_or(Ok(false), Err) } else { Ok(true) }
+    }
+
+    /// Returns the memory that the buffers use, in bytes.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        self.input.capacity() + self.part_ranges.capacity() * size_of::<Range<usize>>()
+    }
+
+    /// Iterates over the complete commands that have not been consumed yet.
+    #[inline]
+    pub(crate) fn commands(&self) -> impl Iterator<Item = RawCommand<'_>> {
+        self.commands
+            .iter()
+            .map(|parts| RawCommand { input: &self.input, ranges: &self.part_ranges[parts.clone()] })
+    }
+
+    /// Removes the first `count` commands from the queue.
+    pub(crate) fn consume(&mut self, count: usize) {
+        self.commands.drain(..count);
+    }
+
+    /// Removes the first command and returns a copy of it. Copying ensures that a retained argument does not
+    /// keep the whole buffer alive.
+    pub(crate) fn pop_command(&mut self) -> Vec<Bytes> {
+        let parts = &self.part_ranges[self.commands.pop_front().unwrap_or_default()];
+        parts.iter().map(|part| Bytes::copy_from_slice(&self.input[part.clone()])).collect()
+    }
+
+    fn parse_ahead(&mut self, limits: CommandLimits) -> Result<(), String> {
+        while self.commands.len() < limits.read_ahead_max
+            && (self.parts_left > 0 || self.begin_command(limits)?)
+            && self.parse_bulk_strings(limits)?
+        {
+            // Redis ignores empty commands.
+            if self.partial_command_start < self.part_ranges.len() {
+                self.commands.push_back(self.partial_command_start..self.part_ranges.len());
+                self.partial_command_start = self.part_ranges.len();
+            }
+        }
+        Ok(())
+    }
+
+    /// Parses the array header of a command, or a whole inline command. Returns `false` if the line is
+    /// incomplete.
+    fn begin_command(&mut self, limits: CommandLimits) -> Result<bool, String> {
+        let Some((line, line_bytes)) = first_line(&self.input[self.parse_offset..])? else {
+            return Ok(false);
+        };
+        if line.first() == Some(&b'*') {
+            let count = parse_header_number(line).filter(|count| *count <= limits.parts_max as i64);
+            let count = count.ok_or("Protocol error: invalid multibulk length")?;
+            (self.parts_left, self.partial_command_bytes) = (usize::try_from(count).unwrap_or(0), 0);
+        } else {
+            let line = self.parse_offset..self.parse_offset + line.len();
+            self.part_ranges.extend(
+                split_inline_command(&mut self.input, line)
+                    .ok_or("Protocol error: unbalanced quotes in request")?,
+            );
+        }
+        self.parse_offset += line_bytes;
+        Ok(true)
+    }
+
+    /// Parses the remaining bulk strings of the current command. Returns `false` if more input is needed.
+    fn parse_bulk_strings(&mut self, limits: CommandLimits) -> Result<bool, String> {
+        while self.parts_left > 0 {
+            let Some((length, line_bytes)) = parse_bulk_header(&self.input[self.parse_offset..])? else {
+                return Ok(false);
+            };
+            if self.partial_command_bytes.saturating_add(length) > limits.bytes_max {
+                let bytes_max = limits.bytes_max;
+                return Err(format!(
+                    "Protocol error: invalid bulk length; a command may have at most {bytes_max} bytes"
+                ));
+            }
+            let part = self.parse_offset + line_bytes..self.parse_offset + line_bytes + length;
+            match self.input.get(part.end..part.end + 2) {
+                Some(b"\r\n") => {}
+                Some(_) => {
+                    return Err("Protocol error: a bulk string is longer than its declared length".to_owned());
+                }
+                None => return Ok(false),
+            }
+            (self.parse_offset, self.partial_command_bytes, self.parts_left) =
+                (part.end + 2, self.partial_command_bytes + length, self.parts_left - 1);
+            self.part_ranges.push(part);
+        }
+        Ok(true)
+    }
+}
+
+/// Parses a `$<length>` header, and returns the declared length and the header's own length. An invalid
+/// length is returned as `usize::MAX`, so that it fails the size check.
+#[inline(always)]
+fn parse_bulk_header(input: &[u8]) -> Result<Option<(usize, usize)>, String> {
+    let digit = |byte: u8| usize::from(byte - b'0');
+    // Fast path for one- and two-digit lengths, which cover most command names, options and keys.
+    Ok(Some(match *input {
+        [b'$', ones @ b'0'..=b'9', b'\r', b'\n', ..] => (digit(ones), 4),
+        [b'$', tens @ b'0'..=b'9', ones @ b'0'..=b'9', b'\r', b'\n', ..] => {
+            (10 * digit(tens) + digit(ones), 5)
+        }
+        _ => {
+            let Some((line, line_bytes)) = first_line(input)? else { return Ok(None) };
+            if line.first() != Some(&b'$') {
+                let got = line.first().copied().unwrap_or(b' ').escape_ascii();
+                return Err(format!("Protocol error: expected '$', got '{got}'"));
+            }
+            (
+                parse_header_number(line)
+                    .and_then(|length| usize::try_from(length).ok())
+                    .unwrap_or(usize::MAX),
+                line_bytes,
+            )
+        }
+    }))
+}
+
+/// Returns the first line without its terminator, and the line's length including the terminator. Returns
+/// `None` if the line is incomplete.
+#[inline(always)]
+fn first_line(input: &[u8]) -> Result<Option<(&[u8], usize)>, String> {
+    let Some(end) = input.iter().take(LINE_BYTES_MAX).position(|byte| *byte == b'\n') else {
+        let is_too_long = input.len() >= LINE_BYTES_MAX;
+        return if is_too_long { Err("Protocol error: too big inline request".to_owned()) } else { Ok(None) };
+    };
+    let line = &input[..end];
+    Ok(Some((line.strip_suffix(b"\r").unwrap_or(line), end + 1)))
+}
+
+/// Parses the integer that follows the type byte (`*` or `$`) of a header line.
+fn parse_header_number(line: &[u8]) -> Option<i64> {
+    let (sign, digits) = match line.get(1..)? {
+        [b'-', digits @ ..] => (-1, digits),
+        [b'+', digits @ ..] | digits => (1, digits),
+    };
+    let add = |number, digit: &u8| digit.is_ascii_digit().then(|| 10 * number + i64::from(digit - b'0'));
+    (1..=DIGITS_MAX).contains(&digits.len()).then(|| Some(sign * digits.iter().try_fold(0, add)?))?
+}
+
+/// Splits an inline command at whitespace outside of single or double quotes, and returns the range of each
+/// argument. Removes the quotes by rewriting the line in place. Returns `None` if a quote is not closed.
+fn split_inline_command(input: &mut [u8], line: Range<usize>) -> Option<Vec<Range<usize>>> {
+    let mut parts = Vec::new();
+    let mut start = None;
+    let mut end = line.start;
+    let mut quote = None;
+    for index in line {
+        match (quote, input[index]) {
+            (Some(open), byte) if byte == open => quote = None,
+            (None, byte @ (b'"' | b'\'')) => (quote, start) = (Some(byte), start.or(Some(end))),
+            (None, byte) if byte.is_ascii_whitespace() => parts.extend(start.take().map(|start| start..end)),
+            (_, byte) => {
+                input[end] = byte;
+                (start, end) = (start.or(Some(end)), end + 1);
+            }
+        }
+    }
+    parts.extend(start.map(|start| start..end));
+    quote.is_none().then_some(parts)
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    const LIMITS: CommandLimits = CommandLimits { parts_max: 9, bytes_max: 1_000, read_ahead_max: 3 };
+
+    fn encode_command(command: &[Vec<u8>]) -> Vec<u8> {
+        let mut bytes = format!("*{}\r\n", command.len()).into_bytes();
+        for part in command {
+            bytes.extend(format!("${}\r\n", part.len()).into_bytes());
+            bytes.extend(part);
+            bytes.extend(b"\r\n");
+        }
+        bytes
+    }
+
+    /// Feeds `bytes` to a reader in chunks of `piece` bytes. Returns the parsed commands and the protocol
+    /// error, if any.
+    fn parse_in_chunks(bytes: &[u8], piece: usize) -> (Vec<Vec<Bytes>>, Option<String>) {
+        let mut reader = CommandReader::default();
+        let mut commands = Vec::new();
+        for piece in bytes.chunks(piece) {
+            reader.receive(|input| input.extend_from_slice(piece));
+            loop {
+                match reader.parse_commands(LIMITS) {
+                    Ok(true) => commands.push(reader.pop_command()),
+                    Ok(false) => break,
+                    Err(error) => return (commands, Some(error)),
+                }
+            }
+        }
+        (commands, None)
+    }
+
+    proptest! {
+        #[test]
+        fn parses_commands_with_any_chunk_size(
+            commands in prop::collection::vec(
+                prop::collection::vec(prop::collection::vec(any::<u8>(), 0..40), 1..9), 0..5),
+            piece in 1..50_usize,
+        ) {
+            let bytes: Vec<u8> = commands.iter().flat_map(|command| encode_command(command)).collect();
+            let (read, error) = parse_in_chunks(&bytes, piece);
+            prop_assert_eq!(error, None);
+            prop_assert!(read.iter().map(|command| command.iter().map(|part| part.to_vec()).collect::<Vec<_>>())
+                .eq(commands));
+        }
+
+        #[test]
+        fn fuzz_result_does_not_depend_on_chunk_size(
+            bytes in prop::collection::vec(prop::sample::select(&b"*$-019\r\n \"'a\0\xff"[..]), 0..60),
+            piece in 1..9_usize,
+        ) {
+            prop_assert_eq!(parse_in_chunks(&bytes, piece), parse_in_chunks(&bytes, 60));
+        }
+    }
+
+    #[test]
+    fn malformed_input_returns_redis_error_text() {
+        for (bytes, error) in [
+            (&b"*10\r\n"[..], "invalid multibulk length"),
+            (b"*99999999999999999999\r\n", "invalid multibulk length"),
+            (b"*x\r\n", "invalid multibulk length"),
+            (b"*1\r\n:1\r\n", "expected '$', got ':'"),
+            (b"*1\r\n$-1\r\n", "invalid bulk length"),
+            (b"*1\r\n$1001\r\n", "invalid bulk length; a command may have at most 1000 bytes"),
+            (b"*1\r\n$0000000000000000001\r\n", "invalid bulk length"),
+            (b"*2\r\n$600\r\n", ""),
+            (b"*1\r\n$1\r\nabc\r\n", "longer than its declared length"),
+            (b"GET \"a\r\n", "unbalanced quotes"),
+            (&[b'a'; LINE_BYTES_MAX], "too big inline request"),
+        ] {
+            let actual = parse_in_chunks(bytes, LINE_BYTES_MAX).1.unwrap_or_default();
+            assert!(actual.contains(error) && actual.is_empty() == error.is_empty(), "{actual}");
+        }
+    }
+
+    #[test]
+    fn parses_inline_commands() {
+        let (commands, error) =
+            parse_in_chunks(b"\r\n  SET k \"two words\" ''\r\nGET k\n*0\r\n*-1\r\nPING\n", 4);
+        let parts =
+            |command: &[&'static str]| command.iter().map(|part| Bytes::from(*part)).collect::<Vec<_>>();
+        assert_eq!(error, None);
+        assert_eq!(commands, [parts(&["SET", "k", "two words", ""]), parts(&["GET", "k"]), parts(&["PING"])]);
+    }
+
+    #[test]
+    fn idle_reader_frees_its_buffer() {
+        let mut reader = CommandReader::default();
+        reader.receive(|input| input.extend(b"PING\r\n*0\r\n\r\n"));
+        assert!(reader.parse_commands(LIMITS).unwrap());
+        reader.consume(1);
+        assert!(!reader.parse_commands(LIMITS).unwrap());
+        reader.receive(|_| ());
+        assert_eq!(reader.input.capacity(), 0);
+    }
+}

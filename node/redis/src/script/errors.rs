@@ -1,0 +1,88 @@
+//! Errors that are raised inside a script, and their conversion to error replies.
+//!
+//! This module is pure: it uses no clock, randomness or I/O.
+
+use mlua::{Lua, Value};
+
+/// The chunk name that Redis gives to every script.
+pub(super) const SCRIPT_CHUNK_NAME: &str = "@user_script";
+
+/// An error with a Redis error code, such as `WRONGTYPE`. It reaches the client unchanged.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(super) struct CodedError(String);
+
+pub(super) fn coded_error(message: impl Into<String>) -> mlua::Error {
+    mlua::Error::external(CodedError(message.into()))
+}
+
+/// Creates an error for a library function. Like Lua's own errors, the message starts with the caller's
+/// position in the script.
+pub(super) fn error_with_position(lua: &Lua, message: impl std::fmt::Display) -> mlua::Error {
+    mlua::Error::runtime(match script_line(lua, 1) {
+        Some(line) => format!("user_script:{line}: {message}"),
+        None => message.to_string(),
+    })
+}
+
+/// Returns the current line of the stack frame at `level`, or `None` if that frame does not belong to the
+/// script.
+fn script_line(lua: &Lua, level: usize) -> Option<usize> {
+    lua.inspect_stack(level, |frame| {
+        frame.current_line().filter(|_| frame.source().source.as_deref() == Some(SCRIPT_CHUNK_NAME))
+    })?
+}
+
+/// Returns an error's message, without the traceback that mlua adds.
+pub(super) fn error_message(error: &mlua::Error) -> String {
+    match error {
+        mlua::Error::CallbackError { cause, .. } => error_message(cause),
+        mlua::Error::RuntimeError(text)
+        | mlua::Error::MemoryError(text)
+        | mlua::Error::SyntaxError { message: text, .. } => text.clone(),
+        other => other.to_string(),
+    }
+}
+
+fn is_coded_error(error: &mlua::Error) -> bool {
+    match error {
+        mlua::Error::CallbackError { cause, .. } => is_coded_error(cause),
+        other => other.downcast_ref::<CodedError>().is_some(),
+    }
+}
+
+/// Converts a caught error to the value that `pcall` returns. As in Redis 7.0, command errors become plain
+/// strings.
+pub(super) fn convert_caught_error(lua: &Lua, error: Value) -> mlua::Result<Value> {
+    match &error {
+        Value::Error(error) => lua.create_string(error_message(error)).map(Value::String),
+        Value::Table(table) => match table.raw_get("err")? {
+            text @ Value::String(_) => Ok(text),
+            _ => Ok(error),
+        },
+        _ => Ok(error),
+    }
+}
+
+/// Handles an uncaught error as Lua's message handler. Returns a table with the error reply's `text` and the
+/// script's current `line`.
+pub(super) fn handle_uncaught_error(lua: &Lua, error: Value) -> mlua::Result<mlua::Table> {
+    /// The number of stack frames to search for the script's frame. Library functions add only a few frames
+    /// above it.
+    const FRAMES_MAX: usize = 8;
+
+    let text = match &error {
+        Value::Error(error) if is_coded_error(error) => error_message(error),
+        Value::Error(error) => format!("ERR {}", error_message(error)),
+        Value::Table(table) => match lua.coerce_string(table.raw_get("err")?)? {
+            Some(text) => text.to_string_lossy(),
+            None => "ERR unknown error".to_owned(),
+        },
+        Value::String(text) => format!("ERR {}", text.to_string_lossy()),
+        other => format!("ERR {}", other.to_string()?),
+    };
+    let report = lua.create_table()?;
+    report.raw_set("text", text)?;
+    report.raw_set("line", (1..=FRAMES_MAX).find_map(|level| script_line(lua, level)))?;
+    Ok(report)
+}

@@ -1,0 +1,114 @@
+//! Encodes a fragment's per-entry fields: the timestamps, sequence numbers and values that are not part of
+//! its shape.
+//!
+//! ```text
+//! fields = stamp age last_seen? seen* value*
+//! stamp  = difference << 1                      between the whole HLC values, if it is small
+//!        | (zigzag(ms) << 1 | has_counter) << 1 | 1, counter?
+//! age    = ms << 1 | has_counter, counter?      time from the session's creation to the stamp
+//! ```
+//!
+//! `stamp` is relative to the previous timestamp on the link. `last_seen_range` is relative to `stamp`, and
+//! zigzag-encoded. Each value is prefixed with its length, except for the last value, whose length is in the
+//! entry's header.
+
+use sojourn_model::session::codec::{FragmentShape, VariableFields};
+
+use crate::varint::{self, ReadError, Reader};
+
+/// The mask for the 48 bits of wall-clock milliseconds in a timestamp.
+const WALL_MS_MASK: u64 = (1 << 48) - 1;
+
+/// The largest difference between two timestamps that is encoded as a single number. Encoding milliseconds
+/// and counter separately would take more bytes for timestamps this close.
+const COMPACT_DELTA_MAX: u64 = 0x3fff;
+
+/// Appends a fragment's per-entry fields. `previous_hlc` is the previous timestamp on the link.
+pub(super) fn write_fields(
+    out: &mut Vec<u8>,
+    shape: &FragmentShape,
+    fields: &VariableFields,
+    previous_hlc: u64,
+) {
+    write_timestamp(out, fields.timestamp_hlc, previous_hlc);
+    let age_ms = (fields.timestamp_hlc >> 16).wrapping_sub(fields.created_hlc >> 16) & WALL_MS_MASK;
+    write_with_optional_counter(out, age_ms << 1, 0, fields.created_hlc & 0xffff);
+    if shape.has_last_seen() {
+        varint::write_varint(
+            out,
+            varint::zigzag(fields.last_seen_ms.wrapping_sub(fields.timestamp_hlc >> 16) as i64),
+        );
+    }
+    fields.seen_seqs.iter().for_each(|&seen| varint::write_varint(out, seen));
+    for (position, value) in fields.values.iter().enumerate() {
+        if position + 1 < fields.values.len() {
+            varint::write_varint(out, value.len() as u64);
+        }
+        out.extend_from_slice(value);
+    }
+}
+
+/// Reads the fields that [`write_fields`] wrote. The last value has `length` bytes, or extends to the end of
+/// the input if `length` is `None`.
+pub(super) fn read_fields(
+    reader: &mut Reader,
+    shape: &FragmentShape,
+    seq: u64,
+    previous_hlc: u64,
+    length: Option<usize>,
+) -> Result<VariableFields, ReadError> {
+    let mut fields = VariableFields {
+        seq,
+        timestamp_hlc: read_timestamp(reader, previous_hlc)?,
+        ..VariableFields::default()
+    };
+    let age = reader.read_varint()?;
+    let created_ms = (fields.timestamp_hlc >> 16).wrapping_sub(age >> 1) & WALL_MS_MASK;
+    fields.created_hlc = created_ms << 16 | read_optional_counter(reader, age & 1 != 0)?;
+    if shape.has_last_seen() {
+        let after_ms = varint::unzigzag(reader.read_varint()?) as u64;
+        fields.last_seen_ms = (fields.timestamp_hlc >> 16).wrapping_add(after_ms);
+    }
+    for _ in 0..shape.seen_count() {
+        fields.seen_seqs.push(reader.read_varint()?);
+    }
+    let values = shape.values_count();
+    for position in 1..=values {
+        let rest = reader.remaining();
+        let length = if position < values { reader.read_varint_as()? } else { length.unwrap_or(rest) };
+        fields.values.push(reader.read_bytes(length)?);
+    }
+    Ok(fields)
+}
+
+fn write_timestamp(out: &mut Vec<u8>, stamp: u64, previous_hlc: u64) {
+    let difference = stamp.wrapping_sub(previous_hlc);
+    if difference <= COMPACT_DELTA_MAX {
+        return varint::write_varint(out, difference << 1);
+    }
+    // The delta is signed, because entries from different origins are not in timestamp order.
+    let after_ms = varint::zigzag((stamp >> 16) as i64 - (previous_hlc >> 16) as i64);
+    write_with_optional_counter(out, after_ms << 2 | 1, 1, stamp & 0xffff);
+}
+
+fn read_timestamp(reader: &mut Reader, previous_hlc: u64) -> Result<u64, ReadError> {
+    let head = reader.read_varint()?;
+    if head & 1 == 0 {
+        return Ok(previous_hlc.wrapping_add(head >> 1));
+    }
+    let wall_ms = (previous_hlc >> 16).wrapping_add(varint::unzigzag(head >> 2) as u64) & WALL_MS_MASK;
+    Ok(wall_ms << 16 | read_optional_counter(reader, head & 2 != 0)?)
+}
+
+/// Appends `number`, followed by `counter` unless it is zero. Bit `bit` of `number` must be clear: it is used
+/// to signal that a counter follows.
+fn write_with_optional_counter(out: &mut Vec<u8>, number: u64, bit: u32, counter: u64) {
+    varint::write_varint(out, number | u64::from(counter != 0) << bit);
+    if counter != 0 {
+        varint::write_varint(out, counter);
+    }
+}
+
+fn read_optional_counter(reader: &mut Reader, is_present: bool) -> Result<u64, ReadError> {
+    Ok(if is_present { u64::from(reader.read_varint_as::<u16>()?) } else { 0 })
+}

@@ -1,0 +1,98 @@
+//! Tracks the entries that one peer has reported and that this node still lacks.
+//!
+//! This module is pure: it uses no clock, randomness or I/O.
+
+use std::time::Duration;
+
+use crdts::CvRDT;
+use sojourn_model::session::{Dot, Partition};
+
+use crate::core::LocalState;
+use crate::vectors::PartitionVectors;
+
+/// A snapshot of a peer's version vectors, which this node must catch up to.
+pub(super) struct CatchUpTarget {
+    pub(super) vectors: PartitionVectors,
+    /// When this node learned that it lacks these entries.
+    pub(super) noticed_at: Duration,
+    /// The earliest time at which the missing entries can have been written.
+    pub(super) written_after: Duration,
+    /// Whether a recovering node must reach this target before it serves.
+    pub(super) blocks_recovery: bool,
+}
+
+/// The catch-up targets for one peer. The oldest target stays fixed, so that it can be reached even under
+/// constant writes. All later targets are merged into one.
+pub(super) struct Backlog {
+    pub(super) oldest_target: CatchUpTarget,
+    next_target: Option<CatchUpTarget>,
+    /// The number of entries of `oldest_target` that were missing at the last tick.
+    missing_at_last_tick: u64,
+    stalled_for: Duration,
+}
+
+impl Backlog {
+    pub(super) fn new(oldest_target: CatchUpTarget) -> Self {
+        Self { oldest_target, next_target: None, missing_at_last_tick: u64::MAX, stalled_for: Duration::ZERO }
+    }
+
+    pub(super) fn add_target(&mut self, target: CatchUpTarget) {
+        let Some(newer) = &mut self.next_target else {
+            self.next_target = Some(target);
+            return;
+        };
+        // The merged target keeps its earlier timestamps, so the lag is never underestimated.
+        newer.blocks_recovery |= target.blocks_recovery;
+        for (partition, vector) in target.vectors {
+            newer.vectors.entry(partition).or_default().merge(vector);
+        }
+    }
+
+    pub(super) fn blocks_recovery(&self) -> bool {
+        self.oldest_target.blocks_recovery
+            || self.next_target.as_ref().is_some_and(|newer| newer.blocks_recovery)
+    }
+
+    /// Drops the targets that this node has reached, and returns whether any remain. Stops at the first
+    /// partition that is still behind, because this runs after every batch.
+    pub(super) fn drop_reached_targets(&mut self, local_state: &dyn LocalState) -> bool {
+        loop {
+            while let Some(first) = self.oldest_target.vectors.first_entry() {
+                if local_state.count_missing(*first.key(), first.get()) > 0 {
+                    return true;
+                }
+                first.remove();
+            }
+            match self.next_target.take() {
+                Some(newer) => *self = Self::new(newer),
+                None => return false,
+            }
+        }
+    }
+
+    pub(super) fn count_missing(&self, local_state: &dyn LocalState) -> u64 {
+        let counts = self
+            .oldest_target
+            .vectors
+            .iter()
+            .map(|(partition, vector)| local_state.count_missing(*partition, vector));
+        counts.fold(0, u64::saturating_add)
+    }
+
+    /// Updates and returns how long the oldest target has made no progress. `elapsed` is the time to add if
+    /// nothing has arrived since the last call.
+    pub(super) fn update_stall_time(&mut self, local_state: &dyn LocalState, elapsed: Duration) -> Duration {
+        let missing = self.count_missing(local_state);
+        let has_advanced = missing < std::mem::replace(&mut self.missing_at_last_tick, missing);
+        self.stalled_for = if has_advanced { Duration::ZERO } else { self.stalled_for + elapsed };
+        self.stalled_for
+    }
+
+    pub(super) fn retain(&mut self, mut keep: impl FnMut(Partition, Dot) -> bool) {
+        for target in std::iter::once(&mut self.oldest_target).chain(&mut self.next_target) {
+            for (partition, vector) in &mut target.vectors {
+                vector.dots.retain(|origin, seq| keep(*partition, Dot { origin: *origin, seq: *seq }));
+            }
+        }
+    }
+}

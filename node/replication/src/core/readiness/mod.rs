@@ -1,0 +1,286 @@
+//! Decides whether this node's local data is up to date enough to serve.
+//!
+//! A node serves its local data until [`Core::serving_deadline`], which each tick extends. It does not serve:
+//!
+//! - **after a start or a pause**, until it has every entry that each reachable peer had when their link
+//!   opened. Peers that do not connect in time are ignored, so a partitioned region still serves;
+//! - **when it falls behind**, which means that it has known for [`LAG_MAX`] that it lacks writes of a
+//!   neighbor.
+//!
+//! A paused process cannot extend the deadline, so it serves nothing stale after resuming, even before its
+//! timers run.
+//!
+//! Some missing entries never arrive, for example because their timestamps are too far in the future. All
+//! replicas then lack the same entries, and waiting would take the whole region down. The node therefore
+//! stops waiting for entries that make no progress.
+//!
+//! This module is pure: it uses no clock, randomness or I/O.
+
+mod backlog;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use sojourn_model::session::{Dot, Origin, Partition, ReplicaId};
+
+use self::backlog::{Backlog, CatchUpTarget};
+use super::{
+    CloseReason, Core, Effect, EventContext, LocalState, Message, link_silence_max, startup_connect_timeout,
+};
+use crate::config::ReplicationConfig;
+use crate::vectors::PartitionVectors;
+
+/// How long a node may keep serving its local data after it learns that it lacks a neighbor's writes.
+pub(super) const LAG_MAX: Duration = Duration::from_secs(1);
+
+/// How long a backlog may make no progress before the node stops waiting for its entries.
+const STALL_MAX: Duration = Duration::from_secs(5);
+
+/// The shortest delay between ticks that counts as a process pause, regardless of the heartbeat settings.
+/// Shorter delays are ordinary scheduling noise.
+const PAUSE_MIN: Duration = Duration::from_secs(2);
+
+/// The state from which this node's serving deadline is computed.
+pub(super) struct Readiness {
+    recovery: Option<Recovery>,
+    last_tick_at: Duration,
+    /// The entries that this node is known to lack, by the peer that reported them.
+    backlogs: BTreeMap<ReplicaId, Backlog>,
+    /// The first missing sequence number of each range that this node has stopped waiting for. Once that
+    /// entry arrives, the node waits for the origin's entries again.
+    abandoned_ranges: BTreeMap<(Partition, Origin), u64>,
+    /// The deadline that was last emitted in [`Effect::SetServingDeadline`].
+    last_emitted_deadline: Option<Duration>,
+}
+
+/// The phase after a start or a pause, during which the node catches up and does not serve.
+struct Recovery {
+    /// The time at which the node stops waiting for peers that have not connected.
+    connect_deadline: Duration,
+    /// The peers that have sent their version vectors since the recovery began.
+    reported_peers: BTreeSet<ReplicaId>,
+}
+
+impl Readiness {
+    pub(super) fn new(config: &ReplicationConfig, now: Duration) -> Self {
+        Self {
+            recovery: Some(Recovery {
+                connect_deadline: now + startup_connect_timeout(config),
+                reported_peers: BTreeSet::new(),
+            }),
+            last_tick_at: now,
+            backlogs: BTreeMap::new(),
+            abandoned_ranges: BTreeMap::new(),
+            last_emitted_deadline: None,
+        }
+    }
+}
+
+impl Core {
+    /// Returns the monotonic time until which this node may serve its local data.
+    #[must_use]
+    pub fn serving_deadline(&self) -> Duration {
+        if self.peers.is_empty() || sojourn_model::injected_bug!(ReturningNodeServesEarly) {
+            return Duration::MAX;
+        }
+        if self.readiness.recovery.is_some() {
+            return Duration::ZERO;
+        }
+        // Only a neighbor's backlog limits the deadline. Lag behind other regions is reported by
+        // `replication_lag` instead.
+        let neighbor_backlogs =
+            self.readiness.backlogs.iter().filter(|(peer, _)| self.topology.is_neighbor(**peer));
+        neighbor_backlogs
+            .map(|(_, backlog)| backlog.oldest_target.noticed_at + LAG_MAX)
+            .fold(self.pause_deadline(), Duration::min)
+    }
+
+    /// Returns how old the writes that this node lacks may be. Load balancers use this to choose between
+    /// regions.
+    ///
+    /// Unreachable regions count only if they are the majority. Otherwise, one failed region would make all
+    /// other regions look unhealthy.
+    #[must_use]
+    pub fn replication_lag(&self, now: Duration) -> Duration {
+        let mut last_contact = BTreeMap::from([(self.topology.region(), now)]);
+        for (id, peer) in &self.peers {
+            let Some(region) = self.topology.region_of(*id) else { continue };
+            let is_linked = peer.link.as_ref().is_some_and(|link| link.has_received_vectors);
+            let newest = last_contact.entry(region).or_default();
+            *newest = (*newest).max(if is_linked { now } else { peer.previous_link_last_message_at });
+        }
+        let mut last_contact: Vec<Duration> = last_contact.into_values().collect();
+        last_contact.sort_unstable();
+        // The upper median is in the past only if more than half of the regions are unreachable.
+        let median_contact = last_contact.get(last_contact.len() / 2).copied().unwrap_or(now);
+        let missing_since =
+            self.readiness.backlogs.values().map(|backlog| backlog.oldest_target.written_after);
+        now.saturating_sub(missing_since.fold(median_contact, Duration::min))
+    }
+
+    /// Returns the time by which the next tick must run. If it runs later, the process is considered to have
+    /// been paused.
+    fn pause_deadline(&self) -> Duration {
+        self.readiness.last_tick_at + link_silence_max(&self.config).max(PAUSE_MIN)
+    }
+
+    /// Closes all links and restarts recovery if the process was paused. Messages that were queued during the
+    /// pause are stale, whereas new links start with the peers' current version vectors.
+    pub(super) fn recover_if_paused(&mut self, context: &mut EventContext<'_>) {
+        if context.now < self.pause_deadline() {
+            return;
+        }
+        let links: Vec<(ReplicaId, u64)> =
+            self.peers.iter().filter_map(|(id, peer)| Some((*id, peer.link.as_ref()?.id))).collect();
+        links.iter().for_each(|(peer, link)| self.on_disconnected(*peer, *link, context));
+        let closed = links.into_iter().map(|(peer, _)| Effect::Close { peer, reason: CloseReason::Paused });
+        context.effects.extend(closed);
+        let last_emitted_deadline = self.readiness.last_emitted_deadline;
+        self.readiness = Readiness { last_emitted_deadline, ..Readiness::new(&self.config, context.now) };
+    }
+
+    /// Records the first version vectors that a peer sent on a link as a target to catch up to.
+    pub(super) fn track_initial_vectors(
+        &mut self,
+        from: ReplicaId,
+        peer_vectors: &PartitionVectors,
+        context: &EventContext<'_>,
+    ) {
+        // The missing writes are assumed to date from the end of the previous link to this peer.
+        let written_after =
+            self.peers.get(&from).map_or(context.now, |peer| peer.previous_link_last_message_at);
+        let blocks_recovery = self.readiness.recovery.is_some();
+        if let Some(returning) = &mut self.readiness.recovery {
+            returning.reported_peers.insert(from);
+        }
+        let target = CatchUpTarget {
+            vectors: peer_vectors.clone(),
+            noticed_at: context.now,
+            written_after,
+            blocks_recovery,
+        };
+        self.add_target(from, target, context.local_state);
+    }
+
+    /// Records a peer's latest writes as a target to catch up to. Only the peer's own writes count, because
+    /// it can always send those, whereas entries of other origins may lie beyond a gap.
+    pub(super) fn track_peer_writes(
+        &mut self,
+        from: ReplicaId,
+        latest: &PartitionVectors,
+        context: &EventContext<'_>,
+    ) {
+        let Some(origin) = self.peers.get(&from).and_then(|peer| peer.origin) else { return };
+        let peer_writes = latest.iter().filter_map(|(partition, vector)| {
+            Some((*partition, Dot { origin, seq: *vector.dots.get(&origin)? }.into()))
+        });
+        let now = context.now;
+        let target = CatchUpTarget {
+            vectors: peer_writes.collect(),
+            noticed_at: now,
+            written_after: now,
+            blocks_recovery: false,
+        };
+        self.add_target(from, target, context.local_state);
+    }
+
+    fn add_target(&mut self, from: ReplicaId, mut target: CatchUpTarget, local_state: &dyn LocalState) {
+        let me = self.topology.me().replica;
+        target.vectors.retain(|partition, vector| {
+            vector
+                .dots
+                .retain(|origin, _| !self.readiness.abandoned_ranges.contains_key(&(*partition, *origin)));
+            self.topology.serves(me, *partition) && local_state.count_missing(*partition, vector) > 0
+        });
+        if target.vectors.is_empty() {
+            return;
+        }
+        match self.readiness.backlogs.get_mut(&from) {
+            Some(backlog) => backlog.add_target(target),
+            None => drop(self.readiness.backlogs.insert(from, Backlog::new(target))),
+        }
+    }
+
+    /// Drops the backlog of a disconnected peer, which can no longer send the entries. A recovering node
+    /// keeps the backlog, because the link may only have been reset.
+    pub(super) fn drop_backlog(&mut self, peer: ReplicaId) {
+        if self.readiness.recovery.is_none() {
+            self.readiness.backlogs.remove(&peer);
+        }
+    }
+
+    /// Extends the serving deadline. Requests stalled entries from their peers again, and abandons those that
+    /// have been stalled for too long.
+    pub(super) fn tick_readiness(&mut self, context: &mut EventContext<'_>) {
+        let elapsed =
+            context.now.saturating_sub(std::mem::replace(&mut self.readiness.last_tick_at, context.now));
+        let local_state = context.local_state;
+        let me = self.topology.me().replica;
+        // A transfer shows no progress until it ends, so that time does not count as a stall. Transfers have
+        // their own timeout.
+        let idle = if self.active_transfers.is_empty() { elapsed } else { Duration::ZERO };
+        let deferred = local_state.deferred_origins();
+        let Readiness { backlogs, abandoned_ranges, .. } = &mut self.readiness;
+        // Once the first entry of an abandoned range has arrived, its origin is making progress again.
+        abandoned_ranges.retain(|(partition, origin), seq| {
+            local_state.count_missing(*partition, &Dot { origin: *origin, seq: *seq }.into()) > 0
+        });
+        backlogs.retain(|peer, _| self.peers.contains_key(peer));
+        let mut stalled = Vec::new();
+        for (peer, backlog) in backlogs {
+            let stalled_for = backlog.update_stall_time(local_state, idle);
+            backlog.retain(|partition, dot| {
+                let should_abandon = stalled_for >= STALL_MAX || deferred.contains(&dot.origin);
+                if should_abandon && local_state.count_missing(partition, &dot.into()) > 0 {
+                    abandoned_ranges
+                        .insert((partition, dot.origin), local_state.vector(partition).get(&dot.origin) + 1);
+                }
+                !should_abandon && self.topology.serves(me, partition)
+            });
+            if stalled_for >= LAG_MAX / 2 {
+                stalled.push(*peer);
+            }
+        }
+        // Send this node's vectors to the stalled peers directly. Gossip picks random peers, so it would be
+        // too slow in a large cluster.
+        for peer in stalled.into_iter().filter(|peer| self.is_connected(*peer)) {
+            let vectors = self.shared_vectors(peer, local_state);
+            context.send(peer, Message::Vectors { vectors, reply_wanted: false });
+        }
+    }
+
+    /// Drops the backlogs that have been caught up, and emits the serving deadline if it has changed. Runs
+    /// after every event.
+    pub(super) fn update_serving_deadline(&mut self, context: &mut EventContext<'_>) {
+        self.readiness.backlogs.retain(|_, backlog| backlog.drop_reached_targets(context.local_state));
+        self.finish_recovery_if_ready(context.now);
+        let until = self.serving_deadline();
+        if self.readiness.last_emitted_deadline.replace(until) != Some(until) {
+            context.effects.push(Effect::SetServingDeadline { until });
+            self.update_claim(context);
+        }
+    }
+
+    pub(super) fn finish_recovery_if_ready(&mut self, now: Duration) {
+        let Some(recovery) = &self.readiness.recovery else { return };
+        if self.readiness.backlogs.values().any(Backlog::blocks_recovery) {
+            return;
+        }
+        let me = self.topology.me().replica;
+        let is_awaited = |(id, peer): (&ReplicaId, &super::Peer)| {
+            !recovery.reported_peers.contains(id)
+                && peer.shared_partitions.iter().any(|partition| self.topology.serves(me, *partition))
+        };
+        if now >= recovery.connect_deadline || !self.peers.iter().any(is_awaited) {
+            self.readiness.recovery = None;
+        }
+    }
+
+    /// Returns how many entries this node is known to lack, relative to the peer that is furthest ahead.
+    #[must_use]
+    pub fn missing_entries(&self, local_state: &dyn LocalState) -> u64 {
+        self.readiness.backlogs.values().map(|backlog| backlog.count_missing(local_state)).max().unwrap_or(0)
+    }
+}

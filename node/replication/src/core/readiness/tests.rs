@@ -1,0 +1,125 @@
+use super::super::harness::*;
+use super::*;
+
+const TIME_STEP: Duration = Duration::from_millis(100);
+
+fn can_serve(net: &TestCluster, node_id: u16) -> bool {
+    net.now < net.nodes[&node_id].core.serving_deadline()
+}
+
+fn lag(net: &TestCluster, node_id: u16) -> Duration {
+    net.nodes[&node_id].core.replication_lag(net.now)
+}
+
+fn connected_cluster(regions: &[u16]) -> TestCluster {
+    let mut net = TestCluster::new(1, regions, &ReplicationConfig::default());
+    net.connect_all();
+    net.run_for(Duration::from_secs(1));
+    assert!(net.nodes.keys().all(|at| can_serve(&net, *at)));
+    net
+}
+
+/// Connects all nodes and delivers all messages. After each message, asserts that the node serves only if it
+/// has all writes.
+fn assert_serves_only_when_caught_up(net: &mut TestCluster, node_id: u16) {
+    net.connect_all();
+    while net.deliver_one() {
+        assert!(!can_serve(net, node_id) || net.have_all_writes(&[node_id]));
+    }
+    assert!(can_serve(net, node_id));
+}
+
+#[test]
+fn starting_node_serves_after_catching_up_with_reachable_peers() {
+    let mut net = TestCluster::new(1, &[2, 1], &ReplicationConfig::default());
+    (0..50).for_each(|number| net.write(2 + number % 2, number % 4, 10));
+    assert!(!can_serve(&net, 1));
+    assert_serves_only_when_caught_up(&mut net, 1);
+}
+
+#[test]
+fn a_partitioned_node_serves_after_a_bounded_wait() {
+    let mut net = TestCluster::new(1, &[1, 1], &ReplicationConfig::default());
+    net.run_for(Duration::from_millis(3_900));
+    assert!(!can_serve(&net, 1));
+    net.run_for(Duration::from_millis(700));
+    assert!(can_serve(&net, 1));
+}
+
+#[test]
+fn a_paused_node_serves_nothing_until_it_has_caught_up() {
+    let mut net = connected_cluster(&[3]);
+    net.paused_nodes = vec![1];
+    net.run_for(Duration::from_secs(30));
+    net.write(2, 0, 10);
+    assert!(!can_serve(&net, 1), "before any of its timers has run");
+    net.paused_nodes.clear();
+    net.advance_clock(TIME_STEP);
+    assert_serves_only_when_caught_up(&mut net, 1);
+    assert!(can_serve(&net, 2) && can_serve(&net, 3));
+}
+
+#[test]
+fn stops_serving_when_behind_neighbor_but_not_remote_region() {
+    for (regions, keeps_serving) in [(&[2][..], false), (&[1, 1], true)] {
+        let mut net = connected_cluster(regions);
+        net.drops_entries = true;
+        net.write(2, 0, 10);
+        net.run_for(Duration::from_secs(2));
+        assert_eq!(can_serve(&net, 1), keeps_serving);
+        assert!(lag(&net, 1) >= LAG_MAX);
+        net.drops_entries = false;
+        net.converge(Duration::from_secs(3));
+        assert!(can_serve(&net, 1));
+        assert_eq!(lag(&net, 1), Duration::ZERO);
+    }
+}
+
+#[test]
+fn keeps_serving_after_abandoning_stalled_entries() {
+    let mut net = connected_cluster(&[2]);
+    net.drops_entries = true;
+    net.write(2, 0, 10);
+    net.run_for(STALL_MAX + 2 * LAG_MAX);
+    for _ in 0..100 {
+        net.write(2, 0, 10);
+        net.run_for(TIME_STEP);
+        assert!(can_serve(&net, 1));
+    }
+}
+
+#[test]
+fn deferred_entries_do_not_stop_serving() {
+    let mut net = connected_cluster(&[2]);
+    net.drops_entries = true;
+    net.nodes.get_mut(&1).unwrap().engine.deferred_origins.insert(origin(2));
+    for number in 0..50 {
+        net.write(2, number % 4, 10);
+        net.run_for(TIME_STEP);
+        assert!(can_serve(&net, 1));
+    }
+}
+
+#[test]
+fn only_minority_region_reports_lag_until_caught_up() {
+    let mut net = connected_cluster(&[1, 1, 1]);
+    net.disconnect(1, 3);
+    net.disconnect(2, 3);
+    net.write(1, 0, 10);
+    net.run_for(Duration::from_secs(20));
+    assert_eq!((lag(&net, 1), lag(&net, 2)), (Duration::ZERO, Duration::ZERO));
+    net.connect(1, 3);
+    while !net.have_all_writes(&[3]) {
+        assert!(lag(&net, 3) >= Duration::from_secs(20));
+        assert!(net.deliver_one());
+    }
+    assert_eq!(lag(&net, 3), Duration::ZERO);
+}
+
+#[test]
+fn surviving_region_of_two_reports_no_lag() {
+    let mut net = connected_cluster(&[1, 1]);
+    net.disconnect(1, 2);
+    net.run_for(Duration::from_secs(20));
+    assert_eq!(lag(&net, 1), Duration::ZERO);
+}

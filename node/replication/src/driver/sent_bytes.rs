@@ -1,0 +1,61 @@
+//! Counters for the bytes that this node sends to other nodes.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use prost::Message;
+use sojourn_proto::replication::v1 as pb;
+use sojourn_proto::replication::v1::frame::Kind;
+
+/// The overhead of one message in bytes: gRPC's message prefix plus HTTP/2's frame header.
+pub(super) const FRAMING_BYTES: u64 = 5 + 9;
+
+/// The bytes sent to other nodes since startup, by traffic type and excluding TLS overhead.
+#[derive(Debug, Default)]
+pub struct SentBytes {
+    writes: AtomicU64,
+    gossip: AtomicU64,
+    repair: AtomicU64,
+    /// The bytes of write and gossip traffic that went to other regions.
+    cross_region: AtomicU64,
+}
+
+impl SentBytes {
+    /// Returns the bytes sent for log entries, their acknowledgments and their confirmations.
+    #[must_use]
+    pub fn writes(&self) -> u64 {
+        self.writes.load(Ordering::Relaxed)
+    }
+
+    /// Returns the bytes sent for heartbeats, version vectors, digests and other control messages.
+    #[must_use]
+    pub fn gossip(&self) -> u64 {
+        self.gossip.load(Ordering::Relaxed)
+    }
+
+    /// Returns the bytes sent for record fetches and transfers, including the sketches that find differing
+    /// records.
+    #[must_use]
+    pub fn repair(&self) -> u64 {
+        self.repair.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn cross_region(&self) -> u64 {
+        self.cross_region.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn add_frame(&self, frame: &pb::Frame, is_cross_region: bool) {
+        let bytes = frame.encoded_len() as u64 + FRAMING_BYTES;
+        let kind = match &frame.kind {
+            Some(Kind::Batch(_) | Kind::BatchAck(_) | Kind::Applied(_)) => &self.writes,
+            _ => &self.gossip,
+        };
+        kind.fetch_add(bytes, Ordering::Relaxed);
+        if is_cross_region {
+            self.cross_region.fetch_add(bytes, Ordering::Relaxed);
+        }
+    }
+
+    pub(crate) fn add_repair_message(&self, message: &impl Message) {
+        self.repair.fetch_add(message.encoded_len() as u64 + FRAMING_BYTES, Ordering::Relaxed);
+    }
+}

@@ -1,0 +1,123 @@
+//! Reports to the membership module that this node has synced its partitions for the next layout.
+
+use std::future::Future;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use sojourn_membership::Membership;
+use sojourn_model::placement::majority;
+use sojourn_model::session::{Key, Partition, ReplicaId};
+
+use super::Shared;
+use crate::fetch::PARTIAL_RECORDS_PER_FETCH_MAX;
+use crate::replica::Replica;
+
+/// Maximum number of partial records per partition that one report attempt repairs. The rest wait for the
+/// next attempt.
+const PARTIAL_RECORDS_PER_ATTEMPT_MAX: usize = 1_024;
+
+impl Shared {
+    /// Completes the partial records in `partitions`, makes all data durable, and reports the layout as
+    /// synced. After a failure, the core requests another attempt later.
+    pub(super) async fn report_synced(self: Arc<Self>, layout_version: u64, partitions: Vec<Partition>) {
+        // Only one attempt runs at a time. Skipping is safe, because the core repeats its request.
+        if self.is_reporting_sync.swap(true, Ordering::AcqRel) {
+            return;
+        }
+        match self.try_report_synced(layout_version, &partitions).await {
+            Ok(()) => {
+                sojourn_base::info!(
+                    layout_version,
+                    partitions = partitions.len(),
+                    "finished syncing partitions for a new layout"
+                );
+            }
+            Err(reason) => {
+                sojourn_base::info!(layout_version, reason, "cannot report the new layout as synced yet")
+            }
+        }
+        self.is_reporting_sync.store(false, Ordering::Release);
+    }
+
+    async fn try_report_synced(&self, layout_version: u64, partitions: &[Partition]) -> Result<(), String> {
+        for partition in partitions {
+            let complete = |keys| self.fetch_missing_records(*partition, keys);
+            complete_partition_records(
+                &*self.replica,
+                &self.membership(),
+                self.local_origin.replica,
+                *partition,
+                complete,
+            )
+            .await?;
+        }
+        // Persist before reporting, because the report allows the next layout to serve from this node's copy.
+        self.replica.persist().await.map_err(|error| error.to_string())?;
+        self.sync_reports.report_synced(layout_version).await.map_err(|error| error.to_string())
+    }
+}
+
+/// Completes the partial records of `partition`. `complete` fetches a batch of keys, and returns the keys
+/// that are still missing and the replicas that responded.
+///
+/// A record that a majority of the replicas cannot complete was never acknowledged, so it does not block the
+/// sync.
+///
+/// # Errors
+/// Returns the reason why `me` cannot serve the partition yet.
+pub async fn complete_partition_records<Completed: Future<Output = (Vec<Key>, Vec<ReplicaId>)>>(
+    replica: &dyn Replica,
+    membership: &Membership,
+    me: ReplicaId,
+    partition: Partition,
+    complete: impl Fn(Vec<Key>) -> Completed,
+) -> Result<(), String> {
+    let partials = replica.partials(partition, PARTIAL_RECORDS_PER_ATTEMPT_MAX);
+    for keys in partials.chunks(PARTIAL_RECORDS_PER_FETCH_MAX) {
+        let (missing, responders) = complete(keys.to_vec()).await;
+        if !missing.is_empty() && !has_majority_responded(membership, me, partition, &responders) {
+            return Err(format!("{partition:?} has incomplete records, and too few replicas are responding"));
+        }
+    }
+    // A list of the maximum length may be truncated, so there may be partial records that were not tried.
+    if partials.len() < PARTIAL_RECORDS_PER_ATTEMPT_MAX || are_all_completed(replica, partition, &partials) {
+        return Ok(());
+    }
+    Err(format!("{partition:?} has too many incomplete records"))
+}
+
+/// Returns whether none of `keys` is still partial, and the remaining partial records are fewer than the
+/// limit per attempt.
+fn are_all_completed(replica: &dyn Replica, partition: Partition, keys: &[Key]) -> bool {
+    let remaining = replica.partials(partition, PARTIAL_RECORDS_PER_ATTEMPT_MAX);
+    !remaining.iter().any(|key| keys.contains(key)) && remaining.len() < PARTIAL_RECORDS_PER_ATTEMPT_MAX
+}
+
+/// Returns whether `responders` and `me` are a majority of the partition's replicas in the local region. If
+/// the layout has no entry for that region, a majority in any region suffices.
+fn has_majority_responded(
+    membership: &Membership,
+    me: ReplicaId,
+    partition: Partition,
+    responders: &[ReplicaId],
+) -> bool {
+    let Some(regions) = membership.layout.read_replicas(partition) else { return true };
+    let local_replicas = membership.nodes.get(&me).and_then(|node| regions.get(&node.region));
+    let has_majority = |group: &Vec<ReplicaId>| {
+        let responders = group.iter().filter(|id| responders.contains(id) || **id == me);
+        responders.count() >= majority(group.len())
+    };
+    local_replicas.map_or_else(|| regions.values().any(has_majority), has_majority)
+}
+
+#[deprecated(note = "renamed to `complete_partition_records`")]
+#[doc(hidden)]
+pub async fn complete_all<Completed: Future<Output = (Vec<Key>, Vec<ReplicaId>)>>(
+    replica: &dyn Replica,
+    membership: &Membership,
+    me: ReplicaId,
+    partition: Partition,
+    complete: impl Fn(Vec<Key>) -> Completed,
+) -> Result<(), String> {
+    complete_partition_records(replica, membership, me, partition, complete).await
+}

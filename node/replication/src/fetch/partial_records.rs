@@ -1,0 +1,79 @@
+//! Fetches the full state of records that this node stores only partially.
+
+use std::future::Future;
+
+use sojourn_model::session::{Key, Partition, ReplicaId, VersionVector};
+
+use super::PeerRecord;
+use crate::replica::Replica;
+
+/// The maximum number of partial records whose full state is fetched in one request.
+pub const PARTIAL_RECORDS_PER_FETCH_MAX: usize = 64;
+
+/// Fetches and merges the full states of the `missing` records, trying each replica in turn until none is
+/// missing. Returns the keys that are still missing, and the replicas that responded.
+///
+/// If no replica returns a record that this node has lost, the repair is abandoned, provided that some
+/// replica once had the record and has since deleted it.
+pub async fn complete_partial_records<Answer: Future<Output = Option<(u64, Vec<PeerRecord>)>>>(
+    engine: &dyn Replica,
+    partition: Partition,
+    mut missing: Vec<Key>,
+    replicas: Vec<ReplicaId>,
+    fetch_from: impl Fn(ReplicaId, Vec<Key>) -> Answer,
+) -> (Vec<Key>, Vec<ReplicaId>) {
+    let mut responded = Vec::new();
+    let mut absent_at_peer = Vec::new();
+    for replica in replicas {
+        let Some((_, fetched)) = fetch_from(replica, missing.clone()).await else { continue };
+        responded.push(replica);
+        let mut still_missing = Vec::new();
+        for (key, fetched) in missing.into_iter().zip(fetched) {
+            if fetched.state.is_none() {
+                still_missing.push(key);
+                absent_at_peer.extend((!fetched.held_in_part).then_some((key, fetched.vector)));
+            } else if let Some((state, covered)) = fetched.into_state()
+                && let Err(error) = engine.merge_states(partition, vec![(key, state)], covered).await
+            {
+                sojourn_base::warn!(%error, partition = partition.0, "cannot merge a fetched record");
+            }
+        }
+        missing = still_missing;
+        if missing.is_empty() {
+            break;
+        }
+    }
+    // Abandon a repair only after all replicas have been tried, because a later replica may still have the
+    // record.
+    for (key, vector) in absent_at_peer {
+        if missing.contains(&key) && try_abandon_repair(engine, key, &vector).await {
+            missing.retain(|still_missing| *still_missing != key);
+        }
+    }
+    (missing, responded)
+}
+
+async fn try_abandon_repair(engine: &dyn Replica, key: Key, vector: &VersionVector) -> bool {
+    let result = engine.forgo(key, vector).await;
+    result
+        .inspect_err(
+            |error| sojourn_base::warn!(%error, "cannot check whether a lost record still needs repair"),
+        )
+        .unwrap_or(false)
+}
+
+#[deprecated(note = "renamed to `PARTIAL_RECORDS_PER_FETCH_MAX`")]
+#[doc(hidden)]
+pub const COMPLETED_KEYS_MAX: usize = PARTIAL_RECORDS_PER_FETCH_MAX;
+
+#[deprecated(note = "renamed to `complete_partial_records`")]
+#[doc(hidden)]
+pub async fn complete<Answer: Future<Output = Option<(u64, Vec<PeerRecord>)>>>(
+    engine: &dyn Replica,
+    partition: Partition,
+    missing: Vec<Key>,
+    replicas: Vec<ReplicaId>,
+    fetch_from: impl Fn(ReplicaId, Vec<Key>) -> Answer,
+) -> (Vec<Key>, Vec<ReplicaId>) {
+    complete_partial_records(engine, partition, missing, replicas, fetch_from).await
+}

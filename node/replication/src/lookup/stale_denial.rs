@@ -1,0 +1,150 @@
+//! Decides whether this replica's denial of a session may be based on stale data.
+//!
+//! This module is pure: it uses no clock, randomness or I/O.
+
+use sojourn_model::session::{IdVerdict, SecretHash, SessionView};
+
+/// A local denial of a session that may still be valid on another replica.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct PossiblyStaleDenial {
+    /// The session's idle deadline in milliseconds since the Unix epoch, which a touch on another replica may
+    /// have extended. `None` if the session or the presented ID is unknown on this replica.
+    pub idle_from_ms: Option<u64>,
+}
+
+/// Returns `Some` if denying the session may be wrong, because another replica may have newer data. That is
+/// the case if:
+///
+/// - this replica has no record;
+/// - the presented ID may come from a rotation that has not arrived yet; or
+/// - the session is idle here, but may have been touched elsewhere.
+///
+/// A denial is final if the session is past its absolute deadline, revoked or lapsed, or if the ID was
+/// replaced. A partial record is fetched instead of denied.
+///
+/// `policy_deadline_ms` maps the time of the last touch to the deadline that the current policy imposes. All
+/// times are in milliseconds since the Unix epoch.
+pub fn check_denial_staleness(
+    record: Option<&SessionView<'_>>,
+    presented: &SecretHash,
+    now_ms: u64,
+    policy_deadline_ms: impl Fn(u64) -> Option<u64>,
+) -> Option<PossiblyStaleDenial> {
+    let Some(view) = record else { return Some(PossiblyStaleDenial::default()) };
+    let policy_deadline_ms = |last_seen_ms| policy_deadline_ms(last_seen_ms).unwrap_or(u64::MAX);
+    // Compute the deadline that applies no matter how recently the session was touched.
+    let final_deadline_ms = view.absolute_deadline_ms().min(policy_deadline_ms(u64::MAX));
+    if now_ms >= final_deadline_ms || view.has_ended() || !view.is_complete() {
+        return None;
+    }
+    let idle_from_ms = view.expires_at_ms().min(policy_deadline_ms(view.last_seen_ms()));
+    match view.check_id(presented, now_ms) {
+        IdVerdict::Unknown => Some(PossiblyStaleDenial::default()),
+        IdVerdict::Current | IdVerdict::Alias if now_ms >= idle_from_ms => {
+            Some(PossiblyStaleDenial { idle_from_ms: Some(idle_from_ms) })
+        }
+        IdVerdict::Replaced | IdVerdict::Current | IdVerdict::Alias => None,
+    }
+}
+
+#[deprecated(note = "renamed to `PossiblyStaleDenial`")]
+#[doc(hidden)]
+pub type Doubt = PossiblyStaleDenial;
+
+#[deprecated(note = "renamed to `check_denial_staleness`")]
+#[doc(hidden)]
+pub fn doubt(
+    record: Option<&SessionView<'_>>,
+    presented: &SecretHash,
+    now_ms: u64,
+    policy_deadline_ms: impl Fn(u64) -> Option<u64>,
+) -> Option<PossiblyStaleDenial> {
+    check_denial_staleness(record, presented, now_ms, policy_deadline_ms)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use sojourn_model::session::{
+        CreationMetadata, DecodeLimits, Dot, Origin, ReplicaId, Revocation, Session, SessionState, Stamp,
+    };
+
+    use super::*;
+
+    const ORIGIN: Origin = Origin { replica: ReplicaId(1), incarnation: 1 };
+    const CREATED_AT: Stamp = Stamp { hlc: 1_000 << 16, origin: ORIGIN };
+    const SECRET: SecretHash = SecretHash([7; 16]);
+
+    /// Returns a session created at 1,000 ms, with its idle deadline at 2,000 ms and its absolute deadline at
+    /// 9,000 ms.
+    fn session() -> Session {
+        let idle_timeout_ms = 1_000;
+        let absolute_deadline_ms = 9_000;
+        let birth = CreationMetadata {
+            namespace: Arc::from("web"),
+            created: CREATED_AT,
+            absolute_deadline_ms,
+            idle_timeout_ms,
+            generation: Default::default(),
+            tag: 0,
+        };
+        Session::new(birth)
+    }
+
+    fn rotated_session() -> Session {
+        let mut session = session();
+        let SessionState::Live(body) = &mut session.root else { panic!("it is live") };
+        let stamp = Stamp { hlc: 1_100 << 16, origin: ORIGIN };
+        body.ids = body.ids.rotate(Dot { origin: ORIGIN, seq: 2 }, stamp, SECRET, 0, 1_100);
+        session
+    }
+
+    fn is_possibly_stale(
+        session: &Session,
+        presented: &SecretHash,
+        now_ms: u64,
+        timeout_ms: Option<u64>,
+    ) -> bool {
+        let record = session.encode();
+        let limits = DecodeLimits::default();
+        let view = SessionView::open(&record, &limits).unwrap();
+        let tightened_ms = |last_seen_ms: u64| Some(last_seen_ms.saturating_add(timeout_ms?));
+        check_denial_staleness(Some(&view), presented, now_ms, tightened_ms).is_some()
+    }
+
+    #[test]
+    fn denial_is_possibly_stale_only_if_a_peer_could_overturn_it() {
+        let first = SecretHash::FIRST;
+        assert!(check_denial_staleness(None, &first, 0, |_| None).is_some(), "nothing is held");
+        assert!(!is_possibly_stale(&session(), &first, 1_999, None), "it is live");
+        assert!(is_possibly_stale(&session(), &first, 2_000, None), "it may have been used elsewhere");
+        assert!(!is_possibly_stale(&session(), &first, 9_000, None), "its absolute deadline never moves");
+        assert!(is_possibly_stale(&session(), &SECRET, 1_500, None), "it may have been rotated elsewhere");
+        assert!(!is_possibly_stale(&rotated_session(), &first, 1_500, None), "it was replaced");
+        assert!(!is_possibly_stale(&rotated_session(), &SECRET, 1_500, None));
+        let revocation = Revocation { stamp: CREATED_AT, seq: 3, reason: "logout".into() };
+        assert!(!is_possibly_stale(&session().revoked(revocation), &first, 2_000, None));
+        assert!(
+            !is_possibly_stale(&session().lapsed(1_000, CREATED_AT), &first, 2_000, None),
+            "all replicas were asked"
+        );
+        let part = Session { complete: false, ..session() };
+        assert!(!is_possibly_stale(&part, &first, 2_000, None), "the rest is fetched");
+    }
+
+    #[test]
+    fn tightened_policy_denial_is_possibly_stale_only_for_idle_timeout() {
+        assert!(is_possibly_stale(&session(), &SecretHash::FIRST, 1_500, Some(500)));
+        assert!(!is_possibly_stale(&session(), &SecretHash::FIRST, 1_499, Some(500)));
+        let record = session().encode();
+        let limits = DecodeLimits::default();
+        let view = SessionView::open(&record, &limits).unwrap();
+        let doubt = |ends_ms: fn(u64) -> Option<u64>| {
+            check_denial_staleness(Some(&view), &SecretHash::FIRST, 1_500, ends_ms)
+        };
+        assert_eq!(doubt(|_| Some(1_500)), None, "whenever it was used");
+        let idle = |last_seen_ms: u64| Some(last_seen_ms.saturating_add(400));
+        assert_eq!(doubt(idle), Some(PossiblyStaleDenial { idle_from_ms: Some(1_400) }));
+    }
+}

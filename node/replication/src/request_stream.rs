@@ -1,0 +1,246 @@
+//! Multiplexes requests to another node over one gRPC stream, and matches responses to requests by ID.
+
+use std::collections::BTreeMap;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use futures::Stream;
+use futures::future::BoxFuture;
+use parking_lot::Mutex;
+use sojourn_model::session::ReplicaId;
+use sojourn_proto::replication::v1::replication_service_client::ReplicationServiceClient;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
+use tokio_util::sync::CancellationToken;
+use tonic::transport::Channel;
+use tonic::{Response, Status, Streaming};
+
+use super::driver::Shared;
+use super::forward::ForwardError;
+
+/// Maximum number of requests or responses in one gRPC message.
+const ITEMS_PER_MESSAGE_MAX: usize = 256;
+/// The size at which no more requests are added to a gRPC message, in bytes. Even if the last request has the
+/// maximum size, the message still fits the receiver's limit.
+pub const MESSAGE_TARGET_BYTES: usize = 256 << 10;
+
+/// A bidirectional streaming RPC between nodes that carries batches of requests and responses.
+pub(super) trait StreamingMethod: Send + Sync + 'static {
+    type Request: prost::Message + 'static;
+    type Response: Send + 'static;
+    type Responses: Send + 'static;
+
+    fn set_id(request: &mut Self::Request, id: u64);
+    /// Splits a message into its responses, each paired with its request ID.
+    fn split_responses(responses: Self::Responses) -> impl Iterator<Item = (u64, Self::Response)>;
+    /// Starts the RPC, which sends the requests from `queue`.
+    fn open_stream(
+        client: ReplicationServiceClient<Channel>,
+        queue: mpsc::UnboundedReceiver<Self::Request>,
+    ) -> BoxFuture<'static, Result<Response<Streaming<Self::Responses>>, Status>>;
+}
+
+/// One request stream per peer for the RPC `M`. Each stream is opened on first use.
+pub(super) struct RequestStreams<M: StreamingMethod>(Arc<Mutex<BTreeMap<ReplicaId, Arc<RequestStream<M>>>>>);
+
+/// An open stream of requests to one peer.
+struct RequestStream<M: StreamingMethod> {
+    /// The queue of requests to send. `byte_budget` limits its size.
+    requests: mpsc::UnboundedSender<M::Request>,
+    waiters: Mutex<ResponseWaiters<M::Response>>,
+    byte_budget: Arc<Semaphore>,
+    closed: CancellationToken,
+}
+
+/// The requests on one stream that are waiting for a response.
+struct ResponseWaiters<R> {
+    last_request_id: u64,
+    senders_by_id: BTreeMap<u64, oneshot::Sender<R>>,
+    stream_end: Option<StreamEnd>,
+}
+
+/// How a request stream ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum StreamEnd {
+    /// The peer closed the stream after responding to every request that it accepted.
+    Graceful,
+    /// The stream ended in any other way, so a request without a response may have run.
+    Broken,
+}
+
+/// A guard for an in-flight request. Dropping it unregisters the waiter, and probes the peer if no response
+/// has arrived.
+struct InFlightRequest<'a, M: StreamingMethod> {
+    shared: &'a Arc<Shared>,
+    peer: ReplicaId,
+    stream: &'a RequestStream<M>,
+    id: u64,
+    _byte_permit: OwnedSemaphorePermit,
+}
+
+impl<M: StreamingMethod> Drop for InFlightRequest<'_, M> {
+    fn drop(&mut self) {
+        let is_unanswered = self.stream.waiters.lock().senders_by_id.remove(&self.id).is_some();
+        // The replication link may use a different connection, so it can be up while this stream's connection
+        // is dead.
+        if is_unanswered {
+            self.shared.get_or_start_probe(self.peer, self.shared.env.clock.monotonic());
+        }
+    }
+}
+
+impl<M: StreamingMethod> Default for RequestStreams<M> {
+    fn default() -> Self {
+        Self(Arc::default())
+    }
+}
+
+impl<M: StreamingMethod> RequestStreams<M> {
+    /// Sends one request and waits for its response.
+    pub(super) async fn send(
+        &self,
+        shared: &Arc<Shared>,
+        peer: ReplicaId,
+        mut request: M::Request,
+        timeout: Duration,
+    ) -> Result<M::Response, ForwardError> {
+        if !shared.is_reachable(peer) {
+            return Err(ForwardError::Unreachable(peer));
+        }
+        let stream = self.get_or_open(shared, peer)?;
+        // Cap the cost, so that a request larger than the whole budget can still be sent on an idle stream.
+        let bytes = prost::Message::encoded_len(&request).min(shared.config.forward_bytes_max);
+        let permit =
+            stream.byte_budget.clone().try_acquire_many_owned(u32::try_from(bytes).unwrap_or(u32::MAX));
+        let permit = permit.map_err(|_| ForwardError::Overloaded(peer))?;
+        let (sender, response) = oneshot::channel();
+        let id = stream.waiters.lock().register(sender).ok_or(ForwardError::Unreachable(peer))?;
+        let _pending = InFlightRequest { shared, peer, stream: &stream, id, _byte_permit: permit };
+        M::set_id(&mut request, id);
+        stream.requests.send(request).map_err(|_| ForwardError::Unreachable(peer))?;
+        match tokio::time::timeout(timeout, response).await {
+            Ok(Ok(response)) => Ok(response),
+            // After a graceful end, a request without a response did not run, so the caller may retry it
+            // elsewhere.
+            Ok(Err(_)) if stream.waiters.lock().stream_end == Some(StreamEnd::Graceful) => {
+                Err(ForwardError::Unreachable(peer))
+            }
+            Ok(Err(_)) => Err(ForwardError::Broken(peer)),
+            Err(_) => {
+                let timeout_ms = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
+                Err(ForwardError::Slow { replica: peer, timeout_ms })
+            }
+        }
+    }
+
+    /// Closes the stream to peer `to`, so that the next request opens a new stream.
+    pub(super) fn close(&self, to: ReplicaId) {
+        self.0.lock().get(&to).inspect(|lane| lane.closed.cancel());
+    }
+
+    fn get_or_open(
+        &self,
+        shared: &Arc<Shared>,
+        to: ReplicaId,
+    ) -> Result<Arc<RequestStream<M>>, ForwardError> {
+        let mut open_streams = self.0.lock();
+        if let Some(lane) = open_streams.get(&to) {
+            return Ok(lane.clone());
+        }
+        let client = shared.client(&shared.member(to).ok_or(ForwardError::Unreachable(to))?);
+        let (requests, queue) = mpsc::unbounded_channel();
+        let byte_budget = Arc::new(Semaphore::new(shared.config.forward_bytes_max));
+        let waiters = Mutex::new(ResponseWaiters {
+            last_request_id: 0,
+            senders_by_id: BTreeMap::new(),
+            stream_end: None,
+        });
+        let lane = Arc::new(RequestStream {
+            requests,
+            waiters,
+            byte_budget,
+            closed: shared.shutdown_token.child_token(),
+        });
+        open_streams.insert(to, lane.clone());
+        let all_streams = self.0.clone();
+        let task_stream = lane.clone();
+        shared.spawn("replication.forward", async move {
+            let end = tokio::select! {
+                () = task_stream.closed.cancelled() => Ok(StreamEnd::Broken),
+                end = task_stream.dispatch_responses(client, queue) => end,
+            };
+            let end = end.unwrap_or_else(|status| {
+                sojourn_base::debug!(peer = %to, error = status.message(), "the request forwarding stream failed");
+                StreamEnd::Broken
+            });
+            all_streams.lock().remove(&to);
+            let mut waiters = task_stream.waiters.lock();
+            // Set the end before dropping the senders, because a woken waiter reads it to choose its error.
+            waiters.stream_end = Some(end);
+            // Dropping the senders wakes the waiters, which then see that the stream has ended.
+            waiters.senders_by_id.clear();
+        });
+        Ok(lane)
+    }
+}
+
+impl<R> ResponseWaiters<R> {
+    /// Registers a waiter and returns its new request ID. Returns `None` if the stream has ended.
+    fn register(&mut self, response: oneshot::Sender<R>) -> Option<u64> {
+        if self.stream_end.is_some() {
+            return None;
+        }
+        self.last_request_id += 1;
+        self.senders_by_id.insert(self.last_request_id, response);
+        Some(self.last_request_id)
+    }
+}
+
+impl<M: StreamingMethod> RequestStream<M> {
+    /// Opens the stream, and passes each response to its waiter until the stream ends.
+    async fn dispatch_responses(
+        &self,
+        client: ReplicationServiceClient<Channel>,
+        queue: mpsc::UnboundedReceiver<M::Request>,
+    ) -> Result<StreamEnd, Status> {
+        let mut messages = M::open_stream(client, queue).await?.into_inner();
+        while let Some(responses) = messages.message().await? {
+            let mut waiting = self.waiters.lock();
+            for (id, response) in M::split_responses(responses) {
+                if let Some(waiter) = waiting.senders_by_id.remove(&id) {
+                    // An error only means that the caller has just stopped waiting.
+                    let _ = waiter.send(response);
+                }
+            }
+        }
+        // A broken connection can look like the end of the stream, but only a graceful end has trailers.
+        let is_graceful = messages.trailers().await?.is_some();
+        Ok(if is_graceful { StreamEnd::Graceful } else { StreamEnd::Broken })
+    }
+}
+
+/// A stream that packs the items of a queue into gRPC messages. Items that are already queued share one
+/// message.
+pub(super) struct BatchingStream<T, M> {
+    pub(super) queue: mpsc::UnboundedReceiver<T>,
+    pub(super) build_message: fn(Vec<T>) -> M,
+}
+
+impl<T: prost::Message, M> Stream for BatchingStream<T, M> {
+    type Item = M;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<M>> {
+        let Some(first) = ready!(self.queue.poll_recv(cx)) else { return Poll::Ready(None) };
+        let mut bytes = first.encoded_len();
+        let mut batch = vec![first];
+        while bytes < MESSAGE_TARGET_BYTES
+            && batch.len() < ITEMS_PER_MESSAGE_MAX
+            && let Ok(next) = self.queue.try_recv()
+        {
+            bytes += next.encoded_len();
+            batch.push(next);
+        }
+        Poll::Ready(Some((self.build_message)(batch)))
+    }
+}

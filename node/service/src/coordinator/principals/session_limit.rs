@@ -1,0 +1,87 @@
+//! Finds stale list entries: sessions that have expired or were revoked, but still count toward a principal's
+//! session limit.
+
+use std::time::Duration;
+
+use sojourn_model::directory::{Policy, Principal, SessionListEntry};
+use sojourn_model::session::{Key, SessionView};
+
+use crate::coordinator::validity::{AccessKind, check_record};
+use crate::coordinator::{Coordinator, Deadline, Denial};
+
+/// How long a listed session may be missing before its entry counts as stale, in milliseconds. The entry is
+/// written before the session, and may also replicate first.
+const MISSING_SESSION_GRACE_MS: u64 = 60_000;
+
+/// The maximum number of list entries that one login checks.
+const ENTRIES_CHECKED_MAX: usize = 64;
+
+/// Returns how many of a principal's existing sessions must be removed so that one more fits within the
+/// session limit.
+pub(super) fn excess_session_count(policy: &Policy, existing_count: usize) -> usize {
+    match policy.sessions_max() {
+        0 => 0,
+        sessions_max => (existing_count + 1).saturating_sub(sessions_max),
+    }
+}
+
+impl Coordinator {
+    /// Returns the keys of listed sessions that have expired, were revoked or no longer exist. Starts with
+    /// the oldest login, and returns at most [`excess_session_count`] keys.
+    ///
+    /// A session that has expired here may have been touched in an unreachable region. But if one session has
+    /// to be evicted anyway, it is the best choice.
+    pub(super) async fn find_stale_entries(
+        &self,
+        principal: &Principal,
+        name: &str,
+        policy: &Policy,
+        listed: &[&SessionListEntry],
+        now_ms: u64,
+        deadline: Deadline,
+    ) -> Vec<Key> {
+        // Leave most of the request's time for the login itself.
+        let until = self.env.clock.monotonic() + deadline.wait_budget(&*self.env.clock) / 4;
+        let excess_count = excess_session_count(policy, listed.len());
+        let mut stale_keys = Vec::new();
+        for entry in listed.iter().rev().take(ENTRIES_CHECKED_MAX) {
+            if stale_keys.len() >= excess_count {
+                break;
+            }
+            let wait = until.saturating_sub(self.env.clock.monotonic());
+            if self.is_stale_entry(principal, name, policy, entry, now_ms, wait).await {
+                stale_keys.push(entry.key);
+            }
+        }
+        stale_keys
+    }
+
+    /// Returns whether a listed session has expired, was revoked or no longer exists. Returns `false` if this
+    /// node cannot tell.
+    async fn is_stale_entry(
+        &self,
+        principal: &Principal,
+        name: &str,
+        policy: &Policy,
+        entry: &SessionListEntry,
+        now_ms: u64,
+        wait: Duration,
+    ) -> bool {
+        let Ok(found) = self.fetch_session_state(self.target_for_key(entry.key), wait).await else {
+            return false;
+        };
+        let Some(state) = found else {
+            return now_ms > entry.login_ms.saturating_add(MISSING_SESSION_GRACE_MS);
+        };
+        let Ok(mut view) = SessionView::open(&state, &self.decode_limits) else { return false };
+        match check_record(&mut view, AccessKind::Inspect, policy, now_ms) {
+            Err(_) | Ok(Err(Denial::Partial)) => false,
+            Ok(Err(_)) => true,
+            // A session that now belongs to another principal, or has no login yet, must not be revoked.
+            Ok(Ok(valid)) => valid.auth.is_some_and(|auth| {
+                auth.principal == name
+                    && principal.end_cause_for_epoch(&entry.key, &auth.epoch_seen, 0, now_ms).is_some()
+            }),
+        }
+    }
+}

@@ -1,0 +1,128 @@
+//! The update and touch operations on a session.
+
+use std::borrow::Cow;
+
+use sojourn_model::command::{Changes, Command, Update};
+use sojourn_replication::Consistency;
+use sojourn_storage::engine::Durability;
+
+use super::principals::check_device;
+use super::write::{WritePlan, get_or_create_plan, login_principal};
+use super::{
+    Attempt, Coordinator, Progress, RequestContext, ResolvedWriteOptions, WriteOptions, WriteResult,
+};
+
+/// Changes to a session's content, together with the device name for a login.
+#[derive(Clone, Debug, Default)]
+pub struct SessionChanges {
+    /// The changes to attributes, counters, sets and the login.
+    pub changes: Changes,
+    /// The device name, if the changes include a login. Empty if unknown.
+    pub device: String,
+}
+
+/// A request to change a session's content.
+#[derive(Clone)]
+pub struct UpdateSession {
+    /// Always a `Command::Update`. It is stored as an engine command so that attempts do not have to copy it.
+    command: Command,
+    /// The device name, if the changes include a login. Empty if unknown.
+    pub device: String,
+    /// Whether the response includes the session.
+    pub return_session: bool,
+    /// The write's consistency level, durability, idempotency key and causal token.
+    pub options: WriteOptions,
+}
+
+impl UpdateSession {
+    /// Creates a request that has no device name and does not return the session.
+    #[must_use]
+    pub fn new(update: Update, options: WriteOptions) -> Self {
+        Self { command: Command::Update(update), device: String::new(), return_session: false, options }
+    }
+
+    /// Returns the requested changes and their preconditions.
+    pub(crate) fn update(&self) -> Cow<'_, Update> {
+        match &self.command {
+            Command::Update(update) => Cow::Borrowed(update),
+            _ => Cow::default(),
+        }
+    }
+}
+
+/// A request to mark a session as in use, which extends its idle deadline.
+#[derive(Clone, Default)]
+pub struct TouchSession {
+    /// A new idle timeout in milliseconds, or `None` to keep the current one.
+    pub idle_timeout_ms: Option<u64>,
+    /// Whether to keep the idle deadline accurate to the second. By default, a touch that would barely move
+    /// the deadline is not written.
+    pub exact_deadline: bool,
+    /// The write's consistency level, durability, idempotency key and causal token.
+    pub options: WriteOptions,
+}
+
+impl Coordinator {
+    pub(super) fn update<'a>(
+        &self,
+        context: RequestContext<'a>,
+        request: &'a UpdateSession,
+        plan: &mut Option<WritePlan<'a>>,
+        progress: &mut Progress,
+    ) -> Attempt<WriteResult> {
+        // Listing a login and reading the session back may both need a wait, so admission must come before
+        // the write.
+        if request.return_session || login_principal(&request.command).is_some() {
+            progress.require_admission()?;
+        }
+        let command = Cow::Borrowed(&request.command);
+        let plan = get_or_create_plan(plan, || {
+            self.plan_write(context, command, &request.device, &request.options, progress)
+        })?;
+        let (committed, progress) = self.commit_plan(context.namespace, plan, progress)?;
+        self.build_write_result(context, committed, request.return_session, progress)
+    }
+
+    pub(super) fn touch<'a>(
+        &self,
+        context: RequestContext<'a>,
+        request: &TouchSession,
+        plan: &mut Option<WritePlan<'a>>,
+        progress: &mut Progress,
+    ) -> Attempt<WriteResult> {
+        let command = Cow::Owned(Command::touch(request.idle_timeout_ms, request.exact_deadline));
+        let plan =
+            get_or_create_plan(plan, || self.plan_write(context, command, "", &request.options, progress))?;
+        let (committed, progress) = self.commit_plan(context.namespace, plan, progress)?;
+        self.build_write_result(context, committed, false, progress)
+    }
+
+    /// Checks that the session is valid, and prepares `command` for commit.
+    pub(super) fn plan_write<'a>(
+        &self,
+        context: RequestContext<'_>,
+        command: Cow<'a, Command>,
+        device: &'a str,
+        options: &WriteOptions,
+        progress: &Progress,
+    ) -> Attempt<WritePlan<'a>> {
+        let effective = self.directory.policy(context.namespace, &progress.loaded_records)?;
+        let options = options.clone().with_policy_defaults(&effective.policy);
+        let waits_after_commit = options.consistency.unwrap_or_default() != Consistency::LocalOne
+            || options.durability.unwrap_or_default() == Durability::Synced;
+        // A request that is rejected as overloaded must have changed nothing, so it is admitted before the
+        // commit.
+        if waits_after_commit {
+            progress.require_admission()?;
+        }
+        let prior_state =
+            self.check_writable(context.target, &options.causal_token, &effective.policy, progress)?;
+        check_device(device)?;
+        let resolved_options = ResolvedWriteOptions {
+            options,
+            limits: Some(effective.limits.clone()),
+            ..ResolvedWriteOptions::default()
+        };
+        Ok(WritePlan { target: context.target, command, resolved_options, device, prior_state })
+    }
+}

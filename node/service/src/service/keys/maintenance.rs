@@ -1,0 +1,108 @@
+//! Background maintenance for keys that outlive the records of logouts and flushes.
+//!
+//! A global logout or a flush does not modify the keys that it revokes, and a logout is remembered for only
+//! 100 to 200 days. A key without a TTL would come back after that, or would never be garbage-collected. Once
+//! a day, owners therefore turn such keys into tombstones or expired records, and renew the session list
+//! entries of live keys.
+
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use bytes::Bytes;
+use sojourn_base::status::Failure;
+use sojourn_model::command::{Changes, KeyAction, KeyWrite, TtlChange};
+use sojourn_model::session::retention::RETENTION_MS;
+use sojourn_model::session::{Key, Liveness, Partition, SessionView};
+use sojourn_replication::Owner;
+
+use super::owner::{CommitRequest, OwnerOperation, OwnerRequest};
+use super::record::record_version;
+use super::{KeyService, KeyStatus};
+
+const TICK_INTERVAL: Duration = Duration::from_secs(60);
+/// The tick at which the first pass runs. It is soon after startup, so that nodes that restart daily also run
+/// a pass.
+const FIRST_PASS_TICK: u64 = 10;
+const TICKS_PER_PASS: u64 = 24 * 60;
+const RECORDS_PER_PAGE: usize = 128;
+/// The transaction ID for maintenance writes. A client's random transaction ID collides with it with a
+/// probability of 1 in 2^64.
+const MAINTENANCE_TRANSACTION_ID: u64 = u64::MAX;
+
+impl KeyService {
+    pub(super) fn spawn_maintenance(self: &Arc<Self>) {
+        let service = Arc::downgrade(self);
+        self.coordinator.env.spawn.spawn("keys.upkeep", Box::pin(run_maintenance_loop(service)));
+    }
+
+    /// Revalidates the long-lived keys in all partitions that this node owns.
+    pub(crate) async fn revalidate_owned_keys(&self) -> Result<(), Failure> {
+        for partition in (0..Partition::global(self.coordinator.partition_count).0).map(Partition) {
+            let mut after = None;
+            while self.partition_owner(partition, 0) == Owner::ThisNode {
+                let page = self.coordinator.engine.scan(partition, after, RECORDS_PER_PAGE).await?;
+                for (key, record) in &page {
+                    self.revalidate_key(*key, record).await?;
+                }
+                let Some((last, _)) = page.last() else { break };
+                after = Some(*last);
+                tokio::task::yield_now().await;
+            }
+        }
+        Ok(())
+    }
+
+    /// Writes a logout or flush into a long-lived key's own record, or renews the key's session list entry if
+    /// it is still valid.
+    async fn revalidate_key(&self, key: Key, record: &Bytes) -> Result<(), Failure> {
+        let coordinator = &self.coordinator;
+        let now_ms = coordinator.engine.trusted_wall_ms()?;
+        let view = SessionView::open(record, &coordinator.decode_limits)?;
+        let is_long_lived = view.expires_at_ms().saturating_sub(view.last_seen_ms()) > RETENTION_MS;
+        if !is_long_lived || view.liveness(now_ms) != Liveness::Live {
+            return Ok(());
+        }
+        let namespace: Arc<str> = view.namespace().into();
+        let policy = coordinator.key_policy(&namespace).await?;
+        let (action, ttl) = match coordinator.load_key_status(key, record, &policy, now_ms).await? {
+            KeyStatus::LoggedOut => {
+                (KeyAction::Delete { namespace: namespace.clone(), raises_epoch: false }, TtlChange::Keep)
+            }
+            KeyStatus::Expired => (KeyAction::Change, TtlChange::Set(0)),
+            _ => {
+                let principal = view.clone().login()?.map(|auth| auth.principal).unwrap_or_default();
+                return coordinator.renew_key_listing(key, &view, &principal, self.default_deadline()).await;
+            }
+        };
+        let write =
+            KeyWrite { action, generation: view.generation(), now_ms, changes: Changes::default(), ttl };
+        let commit = CommitRequest {
+            transaction_id: MAINTENANCE_TRANSACTION_ID,
+            versions: vec![record_version(record)],
+            writes: vec![(0, write)],
+            is_decided: false,
+        };
+        let request = OwnerRequest { namespace, keys: vec![key], operation: OwnerOperation::Commit(commit) };
+        // A conflict is ignored: the key has new content, which the next pass checks.
+        coordinator.run_admitted(None, |deadline| self.serve_as_owner(request, deadline)).await.map(drop)
+    }
+}
+
+async fn run_maintenance_loop(service: Weak<KeyService>) {
+    for tick in 0.. {
+        let Some(keys) = service.upgrade() else { return };
+        keys.locks.remove_expired();
+        if keys.refresh_generations_enabled().await
+            && tick % TICKS_PER_PASS == FIRST_PASS_TICK
+            && let Err(failure) = keys.revalidate_owned_keys().await
+        {
+            sojourn_base::warn!(
+                reason = failure.reason().as_str(),
+                "the daily check of keys that have no TTL failed"
+            );
+        }
+        // Do not keep the service alive during the sleep.
+        drop(keys);
+        tokio::time::sleep(TICK_INTERVAL).await;
+    }
+}

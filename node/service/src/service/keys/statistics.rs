@@ -1,0 +1,74 @@
+//! Estimates key statistics for monitoring, at a cost that does not grow with the number of keys.
+
+use std::collections::BTreeSet;
+
+use futures::future::try_join_all;
+use sojourn_base::status::Failure;
+use sojourn_model::session::{Partition, SessionView};
+
+use super::{KeyService, ScanResult};
+use crate::access::Role;
+use crate::service::Permit;
+
+/// An estimate stops counting further partitions once it has examined this many records.
+const ESTIMATE_SAMPLE_RECORDS: u64 = 10_000;
+/// The maximum number of partitions that an estimate counts concurrently.
+const PARTITIONS_PER_STEP: u16 = 16;
+/// The number of records per local partition that are sampled to discover namespaces.
+const NAMESPACE_SAMPLE_RECORDS: usize = 32;
+
+/// The number of live keys that a namespace has in this region.
+#[derive(Clone, Copy, Debug)]
+pub struct KeyCount {
+    /// The number of live keys.
+    pub keys: u64,
+    /// The number of keys that have a TTL.
+    pub expiring: u64,
+}
+
+impl KeyService {
+    /// Estimates the number of keys in the permit's namespace. The result is exact for up to
+    /// [`ESTIMATE_SAMPLE_RECORDS`] records in the region, and is otherwise extrapolated from a sample of
+    /// whole partitions.
+    pub async fn estimate_key_count(&self, permit: &Permit<'_>) -> Result<KeyCount, Failure> {
+        permit.require_role(Role::Read)?;
+        self.check_ready()?;
+        let namespace = permit.namespace().into();
+        let partitions = Partition::global(self.coordinator.partition_count).0;
+        let mut sum = ScanResult::default();
+        let mut counted = 0;
+        while counted < partitions && sum.records_examined < ESTIMATE_SAMPLE_RECORDS {
+            // Start with one partition and then double the sample, so that a large database is not scanned
+            // far beyond the sample size.
+            let end = partitions.min(counted.saturating_add(counted.clamp(1, PARTITIONS_PER_STEP)));
+            let counts =
+                (counted..end).map(|partition| self.count_partition(&namespace, Partition(partition)));
+            try_join_all(counts).await?.into_iter().for_each(|scanned| sum.extend(scanned));
+            counted = end;
+        }
+        let extrapolate = |count: u64| count * u64::from(partitions) / u64::from(counted.max(1));
+        Ok(KeyCount { keys: extrapolate(sum.key_count()), expiring: extrapolate(sum.expiring_keys) })
+    }
+
+    /// Returns the namespaces in a sample of this node's records. May miss a namespace that has very few of
+    /// the records.
+    pub async fn sample_namespaces(&self) -> Result<BTreeSet<String>, Failure> {
+        let coordinator = &self.coordinator;
+        let partitions = (0..Partition::global(coordinator.partition_count).0).map(Partition);
+        let mut namespaces = BTreeSet::new();
+        for partition in partitions.filter(|partition| coordinator.router.serves_partition(*partition)) {
+            for (_, record) in coordinator.engine.scan(partition, None, NAMESPACE_SAMPLE_RECORDS).await? {
+                let view = SessionView::open(&record, &coordinator.decode_limits)?;
+                if !namespaces.contains(view.namespace()) {
+                    namespaces.insert(view.namespace().to_owned());
+                }
+            }
+        }
+        Ok(namespaces)
+    }
+
+    /// Returns the memory used by this node's cached records, in bytes.
+    pub fn cache_bytes(&self) -> u64 {
+        self.coordinator.engine.stats().cache_bytes
+    }
+}

@@ -1,0 +1,137 @@
+//! Authorizes and rate-limits requests. Every entry point of the service takes a [`Permit`], and only this
+//! module can create one, so a front end cannot skip either check.
+
+use std::borrow::Cow;
+
+use sojourn_base::status::Failure;
+use sojourn_base::telemetry::Method;
+
+use super::Service;
+use crate::access::{Caller, Role, role_of};
+
+/// Proof that a request in one namespace has passed its client's access control check and rate limit.
+pub struct Permit<'a> {
+    caller: Cow<'a, Caller>,
+    method: &'static str,
+    namespace: Cow<'a, str>,
+    /// The role that was checked, or `None` for a method that any client with a grant may call.
+    role: Option<Role>,
+}
+
+impl<'a> Permit<'a> {
+    /// Authorizes a request and counts it against the client's rate limit. `method` is the request's name in
+    /// the audit log.
+    ///
+    /// # Errors
+    /// The client lacks the role in this namespace, or has exceeded its rate limit.
+    pub fn acquire(
+        caller: &'a Caller,
+        method: &'static str,
+        role: Role,
+        namespace: &'a str,
+    ) -> Result<Self, Failure> {
+        caller.admit(method, role, namespace)?;
+        Ok(Self {
+            caller: Cow::Borrowed(caller),
+            method,
+            namespace: Cow::Borrowed(namespace),
+            role: Some(role),
+        })
+    }
+
+    /// Creates a permit for a request that needs no namespace or role. Only the rate limit is checked, so
+    /// this permit by itself authorizes no operation that needs a role.
+    pub fn without_role(caller: &'a Caller, method: &'static str) -> Result<Self, Failure> {
+        caller.throttle()?;
+        Ok(Self { caller: Cow::Borrowed(caller), method, namespace: Cow::Borrowed(""), role: None })
+    }
+
+    /// Waits until the client loses the grant behind this permit, and returns the error with which to close
+    /// its stream.
+    pub async fn wait_until_revoked(self) -> Failure {
+        match self.role {
+            Some(role) => self.caller.wait_until_denied(self.method, role, &self.namespace).await,
+            None => std::future::pending().await,
+        }
+    }
+
+    /// Converts this into an owned permit, for a request that outlives the buffer that it arrived in.
+    #[must_use]
+    pub fn into_owned(self) -> Permit<'static> {
+        let caller = Cow::Owned(self.caller.into_owned());
+        let namespace = Cow::Owned(self.namespace.into_owned());
+        Permit { caller, method: self.method, namespace, role: self.role }
+    }
+
+    /// Checks that the client has `role` in the permit's namespace. The service calls this before each
+    /// operation, so a permit for one role never authorizes an operation that needs another.
+    ///
+    /// # Errors
+    /// The client lacks the role in this namespace.
+    pub fn require_role(&self, role: Role) -> Result<(), Failure> {
+        if Some(role) == self.role {
+            return Ok(());
+        }
+        self.caller.require_role(self.method, role, &self.namespace)
+    }
+
+    /// Returns the client that sent the request.
+    #[must_use]
+    pub fn caller(&self) -> &Caller {
+        &self.caller
+    }
+
+    pub(super) fn method(&self) -> &'static str {
+        self.method
+    }
+
+    /// Returns the only namespace that the request may access.
+    #[must_use]
+    pub fn namespace(&self) -> &str {
+        &self.namespace
+    }
+}
+
+impl Service {
+    /// Authorizes and rate-limits a session request. A rejection is counted in the request metrics.
+    pub fn acquire_permit<'a>(
+        &self,
+        caller: &'a Caller,
+        method: Method,
+        namespace: &'a str,
+    ) -> Result<Permit<'a>, Failure> {
+        let (path, role) = method_path_and_role(method);
+        Permit::acquire(caller, path, role, namespace)
+            .map_err(|failure| self.record_rejection(method, failure))
+    }
+}
+
+/// Returns the role that a namespace-scoped gRPC method requires. In a constant, a method without such a role
+/// is a compile error.
+#[allow(clippy::panic, reason = "only the compiler runs it")]
+pub const fn required_role(path: &str) -> Role {
+    match role_of(path) {
+        Some(role) => role,
+        None => panic!("the method does not have its own role"),
+    }
+}
+
+/// Returns a method's gRPC path and the role that it requires.
+pub(super) fn method_path_and_role(method: Method) -> (&'static str, Role) {
+    macro_rules! grant {
+        ($name:literal) => {{
+            const PATH: &str = concat!("/sojourn.session.v1.SessionService/", $name);
+            (PATH, const { required_role(PATH) })
+        }};
+    }
+    match method {
+        Method::BatchGet => grant!("BatchGet"),
+        Method::Create => grant!("Create"),
+        Method::Get => grant!("Get"),
+        Method::Receipt => grant!("Receipt"),
+        Method::Revoke => grant!("Revoke"),
+        Method::Rotate => grant!("Rotate"),
+        Method::Touch => grant!("Touch"),
+        Method::Update => grant!("Update"),
+    }
+}

@@ -1,0 +1,46 @@
+//! Admission control for the gRPC port.
+
+use std::sync::Arc;
+
+use futures::future::BoxFuture;
+use sojourn_base::security::PeerIdentity;
+use sojourn_base::status::Failure;
+use sojourn_base::transport::{Admission, BufferAccount, ClientBuffers};
+use sojourn_membership::MembershipWatch;
+use sojourn_service::access::Access;
+
+/// How many bytes a gRPC connection may buffer before they count against the shared buffer limit. This covers
+/// the client library's usual streams.
+const UNMETERED_BUFFER_BYTES: usize = 1 << 20;
+
+/// Admits nodes according to the cluster membership, and clients according to their grants.
+pub(crate) struct GrpcAdmission {
+    pub(crate) members: MembershipWatch,
+    pub(crate) access: Arc<Access>,
+    pub(crate) buffers: Arc<ClientBuffers>,
+}
+
+impl Admission for GrpcAdmission {
+    fn is_removed(&self, caller: &PeerIdentity) -> bool {
+        self.members.is_removed(caller)
+    }
+
+    fn may_call(&self, caller: &PeerIdentity, path: &str) -> Result<(), Failure> {
+        self.access.may_call(caller, path)
+    }
+
+    fn connections_max(&self, caller: &PeerIdentity) -> Option<u32> {
+        self.access.connections_max(caller)
+    }
+
+    fn removed(&self, caller: &PeerIdentity) -> BoxFuture<'static, ()> {
+        let PeerIdentity::Client { name } = caller.clone() else { return self.members.removed(caller) };
+        let access = self.access.clone();
+        Box::pin(async move { access.wait_until_revoked(&name).await })
+    }
+
+    fn open_buffer_account(&self, caller: &PeerIdentity) -> Option<BufferAccount> {
+        matches!(caller, PeerIdentity::Client { .. })
+            .then(|| self.buffers.open_account(UNMETERED_BUFFER_BYTES))
+    }
+}

@@ -1,0 +1,46 @@
+//! Rebuilds the digests of partitions that have lost a record. The old digest still includes the lost
+//! record's hash, which cannot be subtracted without the lost state.
+
+use std::sync::Arc;
+
+use sojourn_model::session::Partition;
+
+use crate::engine::error::EngineError;
+use crate::engine::shared::{PartitionCell, Shared};
+
+/// The number of records to read per scan.
+const RECORDS_PER_PAGE: usize = 256;
+
+impl Shared {
+    pub(in crate::engine) async fn rebuild_digests(self: &Arc<Self>) {
+        for (number, cell) in self.partition_cells.iter().enumerate() {
+            let partition = Partition(u16::try_from(number).unwrap_or(u16::MAX));
+            if let Err(error) = self.rebuild_digest(partition, cell).await {
+                sojourn_base::warn!(
+                    %error,
+                    partition = partition.0,
+                    "cannot recompute the partition digest; will retry"
+                );
+            }
+        }
+    }
+
+    async fn rebuild_digest(
+        self: &Arc<Self>,
+        partition: Partition,
+        cell: &PartitionCell,
+    ) -> Result<(), EngineError> {
+        loop {
+            let after = match cell.state.lock().digest_rebuild() {
+                Some(recount) => recount.last_key(),
+                None => return Ok(()),
+            };
+            // Hash the page while holding the lock under which it was assembled. Otherwise, a concurrent
+            // change would be counted incorrectly.
+            self.read_page(partition, after, RECORDS_PER_PAGE, |state, records, end| {
+                state.advance_digest_rebuild(after, records, *end);
+            })
+            .await?;
+        }
+    }
+}

@@ -1,0 +1,90 @@
+//! Queues the keys of partial records and idle sessions, which replication must query on the other replicas.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use sojourn_model::session::{Key, Partition};
+use tokio::sync::Notify;
+
+use crate::engine::Engine;
+
+/// The capacity of a key queue. Dropped keys are found again later: partial records by
+/// [`Engine::list_partial_keys`], and idle sessions by the next sweep.
+const QUEUED_KEYS_MAX: usize = 16_384;
+
+/// A queue that drops its oldest keys when it is full.
+#[derive(Debug, Default)]
+pub(in crate::engine) struct KeyQueue {
+    keys: Mutex<VecDeque<Key>>,
+    key_added: Notify,
+}
+
+impl KeyQueue {
+    pub(in crate::engine) fn push(&self, key: Key) {
+        let mut keys = self.keys.lock();
+        if keys.len() >= QUEUED_KEYS_MAX {
+            keys.pop_front();
+        }
+        keys.push_back(key);
+        drop(keys);
+        self.key_added.notify_one();
+    }
+}
+
+/// A subscription to the keys of records that must be queried on other replicas. Each key is delivered to
+/// only one reader.
+#[derive(Debug)]
+pub struct KeyFeed {
+    queue: Arc<KeyQueue>,
+}
+
+impl Engine {
+    /// Subscribes to the keys of records that become partial, so that their full states can be fetched from
+    /// peers.
+    #[must_use]
+    pub fn subscribe_partial_keys(&self) -> KeyFeed {
+        KeyFeed::new(Arc::clone(&self.shared.partial_keys))
+    }
+
+    /// Returns the keys of up to `items_max` records in `partition` that are currently partial.
+    #[must_use]
+    pub fn list_partial_keys(&self, partition: Partition, items_max: usize) -> Vec<Key> {
+        self.shared.partition_cell(partition).map_or_else(Vec::new, |cell| {
+            cell.state.lock().partial_keys().iter().take(items_max).copied().collect()
+        })
+    }
+}
+
+impl KeyFeed {
+    pub(in crate::engine) fn new(queue: Arc<KeyQueue>) -> Self {
+        Self { queue }
+    }
+
+    /// Returns all keys queued since the previous call, waiting until there is at least one. A key may appear
+    /// more than once.
+    pub async fn next(&mut self) -> Vec<Key> {
+        loop {
+            let keys: Vec<Key> = self.queue.keys.lock().drain(..).collect();
+            if !keys.is_empty() {
+                return keys;
+            }
+            // `notify_one` stores a permit, so a key that was pushed after the drain is not missed.
+            self.queue.key_added.notified().await;
+        }
+    }
+}
+
+impl Engine {
+    #[deprecated(note = "renamed to `subscribe_partial_keys`")]
+    #[doc(hidden)]
+    pub fn partial_keys(&self) -> KeyFeed {
+        self.subscribe_partial_keys()
+    }
+
+    #[deprecated(note = "renamed to `list_partial_keys`")]
+    #[doc(hidden)]
+    pub fn partials(&self, partition: Partition, items_max: usize) -> Vec<Key> {
+        self.list_partial_keys(partition, items_max)
+    }
+}

@@ -1,0 +1,56 @@
+//! Tracks the deadline until which this node's state is fresh enough to serve. Replication sets the deadline.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use tokio::sync::watch;
+
+use super::Engine;
+
+pub(super) struct FreshnessDeadline {
+    /// The deadline on the monotonic clock, in microseconds. It is atomic so that every request can check it
+    /// without a lock.
+    deadline_micros: AtomicU64,
+    deadline_sender: watch::Sender<Duration>,
+}
+
+impl Default for FreshnessDeadline {
+    fn default() -> Self {
+        Self { deadline_micros: AtomicU64::new(u64::MAX), deadline_sender: watch::Sender::new(Duration::MAX) }
+    }
+}
+
+impl Engine {
+    /// Sets the monotonic clock time until which this node's state is fresh enough to serve.
+    pub fn set_current_until(&self, until: Duration) {
+        let deadline = &self.shared.freshness_deadline;
+        deadline
+            .deadline_micros
+            .store(u64::try_from(until.as_micros()).unwrap_or(u64::MAX), Ordering::Relaxed);
+        deadline.deadline_sender.send_replace(until);
+    }
+
+    /// Returns whether this node's state is fresh enough to serve. This is false while the node is catching
+    /// up.
+    #[must_use]
+    pub fn is_current(&self) -> bool {
+        let micros = self.shared.freshness_deadline.deadline_micros.load(Ordering::Relaxed);
+        micros == u64::MAX || self.shared.env.clock.monotonic() < Duration::from_micros(micros)
+    }
+
+    /// Waits until [`Self::is_current`] returns `wanted`.
+    pub async fn wait_current(&self, wanted: bool) {
+        let mut changes = self.shared.freshness_deadline.deadline_sender.subscribe();
+        loop {
+            let remaining = changes.borrow_and_update().saturating_sub(self.shared.env.clock.monotonic());
+            if remaining.is_zero() != wanted {
+                return;
+            }
+            tokio::select! {
+                // The sender lives as long as this engine.
+                _ = changes.changed() => {}
+                () = tokio::time::sleep(remaining), if !remaining.is_zero() => {}
+            }
+        }
+    }
+}

@@ -1,0 +1,57 @@
+//! Computes the causal tokens for reads, and checks whether a record satisfies a causal token. Both account
+//! for writes that records contain ahead of the partition's version vector (see `ahead_of_log`).
+//!
+//! This module is pure: it uses no clock, randomness or I/O.
+
+use std::time::Duration;
+
+use sojourn_model::session::{Key, VersionVector};
+
+use super::PartitionState;
+
+impl PartitionState {
+    /// Returns a version vector that covers every write that a reader of this record may have seen. It
+    /// includes the writes that the record contains ahead of the log.
+    pub(in crate::engine) fn writes_visible_in_record(
+        &mut self,
+        key: &Key,
+        now: impl FnOnce() -> Duration,
+    ) -> VersionVector {
+        let mut seen = self.vectors.highest_received();
+        self.ahead_of_log.add_writes_for_record(key, &mut seen, self.vectors.contiguous(), now);
+        seen
+    }
+
+    /// Returns a version vector that covers every write that any record in the partition may contain.
+    pub(in crate::engine) fn writes_visible_in_partition(&self, now: Duration) -> VersionVector {
+        let mut seen = self.vectors.highest_received();
+        self.ahead_of_log.add_writes_for_all_records(&mut seen, self.vectors.contiguous(), now);
+        seen
+    }
+
+    /// Returns whether the record at `key` contains all of its writes that `required` covers.
+    pub(in crate::engine) fn record_covers(&self, key: &Key, required: &VersionVector, now_ms: u64) -> bool {
+        self.vectors.covers(required, now_ms)
+            || self
+                .ahead_of_log
+                .unconfirmed_writes(key, required)
+                .is_some_and(|unconfirmed| self.vectors.covers(&unconfirmed, now_ms))
+    }
+
+    /// Records that a peer's state was merged into a record. The first vector covers the writes that the
+    /// state definitely contains, and the second those that it may contain.
+    pub(in crate::engine) fn record_state_merge(
+        &mut self,
+        key: Key,
+        vectors: (&VersionVector, &VersionVector),
+        now: Duration,
+    ) {
+        self.ahead_of_log.record_merge(key, vectors, self.vectors.contiguous(), now);
+    }
+
+    /// Records that the records of a transfer are about to be merged. `seen` covers all writes that they may
+    /// contain.
+    pub(in crate::engine) fn record_incoming_transfer(&mut self, seen: &VersionVector, now: Duration) {
+        self.ahead_of_log.record_transfer(seen, self.vectors.contiguous(), now);
+    }
+}

@@ -1,0 +1,57 @@
+//! Rebuilds a partition's digest incrementally while its records keep changing. This module is pure: it uses
+//! no clock, randomness or I/O.
+
+use bytes::Bytes;
+use sojourn_model::session::Key;
+
+use crate::engine::digest::PartitionDigest;
+
+/// A digest rebuild in progress, which covers the current state of all records up to `last_key`.
+///
+/// A rebuild is needed after a record is lost on disk. The old digest still includes that record's hash,
+/// which cannot be subtracted without the lost state.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(in crate::engine) struct DigestRebuild {
+    last_key: Option<Key>,
+    digest: PartitionDigest,
+}
+
+impl DigestRebuild {
+    /// Returns the last key that the rebuild covers, or `None` if it has not processed a page yet.
+    pub(in crate::engine) fn last_key(&self) -> Option<Key> {
+        self.last_key
+    }
+
+    /// Applies a record's change to the partial digest. Records beyond `last_key` are ignored, because the
+    /// rebuild will read their latest state later.
+    pub(in crate::engine) fn apply_change(
+        &mut self,
+        key: &Key,
+        old_state: Option<&Bytes>,
+        new_state: Option<&Bytes>,
+    ) {
+        if self.last_key.is_none_or(|upto| *key > upto) {
+            return;
+        }
+        if let Some(old_state) = old_state {
+            self.digest.remove(key, old_state);
+        }
+        if let Some(new_state) = new_state {
+            self.digest.add(key, new_state);
+        }
+    }
+
+    /// Adds the next page, which contains the records up to `end`, or all remaining records if `end` is
+    /// `None`. Returns the finished digest after the last page.
+    pub(in crate::engine) fn add_page(
+        &mut self,
+        records: &[(Key, Bytes)],
+        end: Option<Key>,
+    ) -> Option<PartitionDigest> {
+        for (key, state) in records {
+            self.digest.add(key, state);
+        }
+        self.last_key = end;
+        end.is_none().then_some(self.digest)
+    }
+}

@@ -1,0 +1,58 @@
+//! Waits until this replica has the writes in a causal token.
+
+use std::time::Duration;
+
+use sojourn_model::session::{Key, VersionVector};
+
+use crate::engine::Engine;
+use crate::engine::error::CausalTokenPending;
+
+impl Engine {
+    /// Waits until the record for `key` contains all of its writes that `wanted` covers. That happens when
+    /// the partition has received all of `wanted`, or when a state with those writes is merged into the
+    /// record.
+    ///
+    /// # Errors
+    /// Returns [`CausalTokenPending`] if the writes do not arrive within `timeout`.
+    pub async fn wait_for_writes(
+        &self,
+        key: &Key,
+        wanted: &VersionVector,
+        timeout: Duration,
+    ) -> Result<(), CausalTokenPending> {
+        let (_, cell) = self.shared.cell_for_key(key).map_err(|_| CausalTokenPending)?;
+        let has_writes = || cell.state.lock().record_covers(key, wanted, self.shared.env.clock.wall_ms());
+        let wait = async {
+            loop {
+                let advanced = cell.vector_advanced.notified();
+                tokio::pin!(advanced);
+                // Register before checking, so that a vector advance in between is not missed.
+                advanced.as_mut().enable();
+                if has_writes() {
+                    return;
+                }
+                advanced.await;
+            }
+        };
+        if sojourn_model::injected_bug!(TokenIsBelieved) {
+            cell.state.lock().vectors.merge_transferred(wanted);
+        }
+        if has_writes() {
+            return Ok(());
+        }
+        tokio::time::timeout(timeout, wait).await.map_err(|_| CausalTokenPending)
+    }
+}
+
+impl Engine {
+    #[deprecated(note = "renamed to `wait_for_writes`")]
+    #[doc(hidden)]
+    pub async fn wait_for(
+        &self,
+        key: &Key,
+        wanted: &VersionVector,
+        timeout: Duration,
+    ) -> Result<(), CausalTokenPending> {
+        self.wait_for_writes(key, wanted, timeout).await
+    }
+}

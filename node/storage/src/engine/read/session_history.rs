@@ -1,0 +1,42 @@
+//! Reads one session's recent entries from the replication log.
+
+use sojourn_model::session::{Key, Partition};
+
+use crate::engine::Engine;
+use crate::engine::log::{EntryView, LogEntry};
+use crate::engine::shared::Shared;
+
+/// The maximum number of log bytes to search, starting from the newest block.
+const SEARCH_BYTES_MAX: usize = 16 << 20;
+
+impl Engine {
+    /// Returns a session's entries from the most recent log blocks, in no particular order.
+    pub async fn recent_entries_for_key(&self, key: Key) -> Vec<LogEntry> {
+        let shared = &self.shared;
+        let mut matches = Vec::new();
+        for number in shared.newest_blocks_for_partition(key.partition(shared.config.partition_count)) {
+            let Some(block) = shared.load_log_block(number).await else { continue };
+            let session_entries = block.entries().filter(|entry| entry.key == key);
+            matches.extend(session_entries.map(EntryView::to_entry));
+        }
+        matches
+    }
+}
+
+impl Shared {
+    /// Returns the numbers of the newest log blocks that contain entries of `partition`, up to the search
+    /// limit.
+    fn newest_blocks_for_partition(&self, partition: Partition) -> Vec<u64> {
+        let blocks_max = SEARCH_BYTES_MAX / self.config.block_bytes_max;
+        let Some(cell) = self.partition_cell(partition) else { return Vec::new() };
+        cell.state.lock().log_index.blocks_newest_first().take(blocks_max.max(1)).collect()
+    }
+}
+
+impl Engine {
+    #[deprecated(note = "renamed to `recent_entries_for_key`")]
+    #[doc(hidden)]
+    pub async fn journal(&self, key: Key) -> Vec<LogEntry> {
+        self.recent_entries_for_key(key).await
+    }
+}

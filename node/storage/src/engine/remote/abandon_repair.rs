@@ -1,0 +1,50 @@
+//! Abandons the repair of a record that was lost on disk, once a peer's response proves that the session has
+//! ended.
+
+use sojourn_model::session::{Key, VersionVector};
+
+use crate::engine::Engine;
+use crate::engine::error::EngineError;
+use crate::engine::partition::{Lookup, PartitionState};
+
+impl Engine {
+    /// Handles a peer's report that it has no record for `key`, although it has received all writes in
+    /// `vector`. Returns whether the repair of that record was abandoned.
+    ///
+    /// The repair is abandoned if `vector` covers every write that was lost with the local copy. The peer
+    /// must then have deleted the record, and replicas delete only sessions that have ended.
+    ///
+    /// # Errors
+    /// Returns [`EngineError::Store`] if the disk fails.
+    pub async fn abandon_repair(&self, key: Key, vector: &VersionVector) -> Result<bool, EngineError> {
+        let shared = &self.shared;
+        let (_, cell) = shared.cell_for_key(&key)?;
+        let mut loaded = None;
+        loop {
+            let try_abandon = |partition: &mut PartitionState| {
+                let lookup = partition.look_up(&key, loaded.as_ref());
+                let now = shared.env.clock.monotonic();
+                let was_deleted_by_peer = matches!(lookup, Lookup::Quarantined)
+                    && partition.are_lost_writes_covered(&key, vector, now);
+                if was_deleted_by_peer && !sojourn_model::injected_bug!(GoneIsWaitedFor) {
+                    partition.abandon_repair(key);
+                }
+                (lookup, was_deleted_by_peer)
+            };
+            match shared.with_partition(cell, try_abandon) {
+                (Lookup::CacheMiss { evictions }, _) => {
+                    loaded = Some(shared.load_record(key, evictions).await?)
+                }
+                (_, was_deleted_by_peer) => return Ok(was_deleted_by_peer),
+            }
+        }
+    }
+}
+
+impl Engine {
+    #[deprecated(note = "renamed to `abandon_repair`")]
+    #[doc(hidden)]
+    pub async fn forgo(&self, key: Key, vector: &VersionVector) -> Result<bool, EngineError> {
+        self.abandon_repair(key, vector).await
+    }
+}

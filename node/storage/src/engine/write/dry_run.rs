@@ -1,0 +1,71 @@
+//! Checks whether a command would be rejected, for callers that must do other work before they execute it.
+
+use sojourn_model::command::Command;
+use sojourn_model::session::hlc::from_wall_ms;
+use sojourn_model::session::{Dot, Key, SkippedCounts, Stamp};
+use sojourn_model::step::StepContext;
+use sojourn_model::validate::limits::check_encoded_size;
+
+use crate::engine::Engine;
+use crate::engine::error::EngineError;
+use crate::engine::partition::idempotency::IdempotencyWindow;
+
+use super::ExecuteOptions;
+
+impl Engine {
+    /// Checks whether [`Self::execute`] would currently reject a command, without changing anything. A
+    /// concurrent write can still cause the command to be rejected later.
+    ///
+    /// # Errors
+    /// Returns the same errors as [`Self::execute`].
+    pub async fn dry_run(
+        &self,
+        key: Key,
+        command: &Command,
+        options: &ExecuteOptions,
+    ) -> Result<(), EngineError> {
+        let record = self.read(key).await?;
+        let shared = &self.shared;
+        let now_ms = self.trusted_wall_ms()?;
+        let (partition, cell) = shared.cell_for_key(&key)?;
+        let origin = self.origin();
+        let request_hash = options
+            .idempotency_key
+            .as_ref()
+            .map(|retry_key| IdempotencyWindow::hash_request(&key, retry_key));
+        let (is_duplicate, last_given) = {
+            let mut state = cell.state.lock();
+            (
+                request_hash.is_some_and(|request_hash| {
+                    state.idempotency_window.find(request_hash, now_ms).is_some()
+                }),
+                state.last_assigned_seq(&origin),
+            )
+        };
+        if is_duplicate {
+            return Ok(());
+        }
+        // The step needs an unused dot and timestamp. Neither is reserved, because the result is discarded.
+        let dot = Dot { origin, seq: last_given + 1 };
+        let stamp = Stamp { hlc: self.last_stamp().max(from_wall_ms(now_ms)) + 1, origin };
+        let limits = options.limits.as_deref().unwrap_or(shared.config.limits_of(partition));
+        let shown = options.shown;
+        let unread = SkippedCounts::default();
+        let ctx = StepContext { dot, stamp, now_ms, shown, limits, unread };
+        let (_, state) = shared.run_step(record.as_ref().map(|record| &record.state), command, &ctx)?;
+        Ok(check_encoded_size(state.len(), limits)?)
+    }
+}
+
+impl Engine {
+    #[deprecated(note = "renamed to `dry_run`")]
+    #[doc(hidden)]
+    pub async fn check(
+        &self,
+        key: Key,
+        command: &Command,
+        options: &ExecuteOptions,
+    ) -> Result<(), EngineError> {
+        self.dry_run(key, command, options).await
+    }
+}

@@ -1,0 +1,88 @@
+//! Executes Redis key writes without waiting. The caller holds the key's lock, and calls `prepare_write` when
+//! a write cannot proceed.
+
+use sojourn_model::command::{Command, KeyAction};
+use sojourn_model::session::{Dot, Key, SessionView};
+
+use super::ExecuteOptions;
+use crate::engine::Engine;
+use crate::engine::error::EngineError;
+use crate::engine::partition::{Lookup, PartitionState};
+
+/// A write's dot and the log block that contains it.
+#[derive(Clone, Copy, Debug)]
+pub struct LoggedWrite {
+    /// The write's unique ID.
+    pub dot: Dot,
+    /// The number of the log block that contains the write.
+    pub block: u64,
+}
+
+impl Engine {
+    /// Applies a [`Command::Key`] without waiting. Returns `None`, with nothing changed, if
+    /// [`Self::prepare_write`] must run first.
+    pub fn try_write_key(
+        &self,
+        key: Key,
+        command: &Command,
+        options: &ExecuteOptions,
+    ) -> Result<Option<LoggedWrite>, EngineError> {
+        let shared = &self.shared;
+        let (partition, cell) = shared.cell_for_key(&key)?;
+        if !shared.has_write_capacity() || shared.remaining_throttle(partition, command).is_some() {
+            return Ok(None);
+        }
+        let action = if let Command::Key(write) = command { &write.action } else { &KeyAction::Change };
+        let write = |state: &mut PartitionState| {
+            if state.pending_cleanup().is_some() {
+                return Err(EngineError::not_ready("the key's partition has moved to other nodes"));
+            }
+            if state.cached_state(&key).is_none() && !matches!(state.look_up(&key, None), Lookup::Absent) {
+                return Ok(None);
+            }
+            // Namespace usage includes a record until it is revoked or lapses, even if it has expired.
+            let was_counted = !matches!(action, KeyAction::Change)
+                && state.cached_state(&key).is_some_and(|record| {
+                    SessionView::open(record, &shared.decode_limits).is_ok_and(|view| !view.has_ended())
+                });
+            let outcome = shared.apply_command(state, key, command, options, shared.trusted_wall_ms()?)?;
+            let bytes = state.cached_state(&key).map_or(0, |record| record.len() as u64);
+            let logged = outcome.dot.zip(outcome.block).map(|(dot, block)| LoggedWrite { dot, block });
+            Ok(logged.map(|logged| (logged, was_counted, bytes)))
+        };
+        let Some((logged, was_counted, bytes)) = shared.with_partition(cell, write)? else { return Ok(None) };
+        match action {
+            KeyAction::Begin(birth) if !was_counted => {
+                shared.usage_tracker.lock().record_created(partition, &birth.namespace, bytes);
+            }
+            KeyAction::Delete { namespace, .. } if was_counted => {
+                shared.usage_tracker.lock().record_ended(partition, namespace);
+            }
+            _ => {}
+        }
+        shared.after_command(cell, Some(logged.dot));
+        Ok(Some(logged))
+    }
+
+    /// Waits for any backpressure from the disk and the region's replicas to clear, and loads the record into
+    /// the cache.
+    pub async fn prepare_write(&self, key: Key, command: &Command) -> Result<(), EngineError> {
+        self.shared.wait_while_throttled(self.partition(&key), command).await;
+        self.shared.wait_for_write_capacity().await?;
+        self.read(key).await.map(drop)
+    }
+
+    /// Waits until a log block has been written to the operating system, so that it survives a process crash.
+    pub async fn wait_for_block_write(&self, block: u64) -> Result<(), EngineError> {
+        self.shared.log.wait_until_written(block).await.map_err(super::into_unsynced_error)
+    }
+
+    /// Returns this node's latest write in the key's partition, with the newest log block. The write is in
+    /// that block or an earlier one.
+    pub fn last_logged_write(&self, key: &Key) -> Option<LoggedWrite> {
+        let origin = self.origin();
+        let seq = self.shared.cell_for_key(key).ok()?.1.state.lock().last_assigned_seq(&origin);
+        let block = self.shared.log.newest_block()?;
+        (seq > 0).then_some(LoggedWrite { dot: Dot { origin, seq }, block })
+    }
+}

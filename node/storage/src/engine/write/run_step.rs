@@ -1,0 +1,85 @@
+//! Computes the record that a command produces. Most commands affect only a few fields, so they run on an
+//! excerpt of the record, with the same result as on the whole session.
+
+use bytes::Bytes;
+use sojourn_model::command::Command;
+use sojourn_model::session::codec::excerpt;
+use sojourn_model::step::{StepContext, StepOutput, step};
+
+use crate::engine::disk::corrupt_record_error;
+use crate::engine::error::EngineError;
+use crate::engine::shared::Shared;
+
+impl Shared {
+    /// Runs a command on a record, which is `None` if it does not exist. Returns the step's output and the
+    /// new record, or the old record if nothing changed. The state in the output may be an excerpt.
+    pub(super) fn run_step(
+        &self,
+        old_record: Option<&Bytes>,
+        command: &Command,
+        ctx: &StepContext<'_>,
+    ) -> Result<(StepOutput, Bytes), EngineError> {
+        let excerpt_result = self.run_step_on_excerpt(old_record, command, ctx).transpose();
+        if self.config.verify_excerpts
+            && let Some(excerpt_result) = &excerpt_result
+        {
+            let is_same = match (excerpt_result, self.run_step_on_whole_session(old_record, command, ctx)) {
+                (Ok((from_excerpt, record)), Ok((from_whole, whole))) => {
+                    (&from_excerpt.fragment, &from_excerpt.reply, record)
+                        == (&from_whole.fragment, &from_whole.reply, &whole)
+                }
+                (Err(from_excerpt), Err(from_whole)) => from_excerpt.to_string() == from_whole.to_string(),
+                _ => false,
+            };
+            assert!(is_same, "changing an excerpt differs from changing the whole session");
+        }
+        excerpt_result.unwrap_or_else(|| self.run_step_on_whole_session(old_record, command, ctx))
+    }
+
+    /// Returns the encoded record and fragment that a command produces on the fully decoded session, for
+    /// verifying a patch.
+    pub(super) fn expected_record_and_fragment(
+        &self,
+        old_record: &Bytes,
+        command: &Command,
+        ctx: &StepContext<'_>,
+    ) -> Option<(Bytes, Bytes)> {
+        let (step, record) = self.run_step_on_whole_session(Some(old_record), command, ctx).ok()?;
+        Some((record, step.fragment?.encode()))
+    }
+
+    /// Runs a command on only the fields that it accesses. Returns `None` if the command needs the whole
+    /// session.
+    fn run_step_on_excerpt(
+        &self,
+        old_record: Option<&Bytes>,
+        command: &Command,
+        ctx: &StepContext<'_>,
+    ) -> Result<Option<(StepOutput, Bytes)>, EngineError> {
+        let (Some(old_record), Some(parts)) = (old_record, command.accessed_parts()) else { return Ok(None) };
+        let excerpt = excerpt::decode_for_write(old_record, &parts, ctx.dot.origin, &self.decode_limits);
+        let Some((session, source)) = excerpt.map_err(corrupt_record_error)? else { return Ok(None) };
+        let step = step(Some(session), command, &StepContext { unread: source.skipped, ..*ctx })?;
+        let record = if step.fragment.is_none() {
+            Some(old_record.clone())
+        } else {
+            source.splice_excerpt(&step.state)
+        };
+        Ok(record.map(|record| (step, record)))
+    }
+
+    fn run_step_on_whole_session(
+        &self,
+        old_record: Option<&Bytes>,
+        command: &Command,
+        ctx: &StepContext<'_>,
+    ) -> Result<(StepOutput, Bytes), EngineError> {
+        let session = old_record.map(|old_record| self.decode_record(old_record)).transpose()?;
+        let step = step(session, command, ctx)?;
+        let record = match (&step.fragment, old_record) {
+            (None, old_record) => old_record.cloned().unwrap_or_default(),
+            (Some(_), _) => step.state.encode(),
+        };
+        Ok((step, record))
+    }
+}

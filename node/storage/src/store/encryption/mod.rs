@@ -1,0 +1,227 @@
+//! Encryption at rest, which encrypts values with AES-256-GCM before they reach the disk.
+//!
+//! An encrypted value consists of a format byte, a key index (4 bytes), a counter (8 bytes), the ciphertext
+//! and a tag (16 bytes). The key index and the counter form the nonce.
+//!
+//! Every startup derives a new data key from a random salt, which is stored in [`Tree::Meta`] and synced
+//! before the first encryption. A nonce is therefore never reused with the same key, even after a crash, or
+//! on a cloned or restored disk.
+//!
+//! The format, tree and key are authenticated together with the value. A value that was modified or moved to
+//! another key fails to decrypt.
+//!
+//! A node can also have a disk key, which can be rotated (see `disk_key`).
+
+mod disk_key;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
+use sojourn_base::env::{Rng, SharedRng};
+use zeroize::Zeroizing;
+
+use super::keys::{FORMAT_VERSION, FormatVersion, MetaValue, SealSalts, WrappedKeys};
+use super::{Batch, Entry, Store, StoreError, Tree};
+pub use disk_key::DiskKeys;
+
+const CIPHERTEXT_FORMAT: u8 = 1;
+const HEADER_BYTES: usize = 1 + NONCE_LEN;
+const DATA_KEY_DERIVATION_CONTEXT: &str = "sojourn 2026-11 key of one start at rest v1";
+
+/// A store wrapper that encrypts all values except those in [`Tree::Meta`]. Keys are not encrypted.
+pub struct EncryptedStore {
+    inner: Arc<dyn Store>,
+    /// The data key of every startup, in startup order. The last one encrypts new values.
+    data_keys: Vec<LessSafeKey>,
+    current_key_index: u32,
+    nonce_counter: AtomicU64,
+}
+
+impl EncryptedStore {
+    /// Wraps `inner`, and encrypts all later writes with a new data key that is derived from `key`.
+    ///
+    /// `key` must be secret and unique to this disk. Create it with [`Self::derive_key`].
+    ///
+    /// # Errors
+    /// Fails if the store is encrypted with a disk key, or if the disk fails.
+    pub fn open(inner: Arc<dyn Store>, key: &[u8; 32], rng: &SharedRng) -> Result<Self, StoreError> {
+        Self::open_with(inner, key, None, rng)
+    }
+
+    /// Opens the store like [`Self::open`], with an optional disk key. If there is a disk key, `key` is
+    /// needed only for values that were written before the disk key was first used.
+    ///
+    /// # Errors
+    /// Fails if the store is encrypted with a different disk key, or if the disk fails.
+    pub fn open_with(
+        inner: Arc<dyn Store>,
+        key: &[u8; 32],
+        disk_keys: Option<&DiskKeys>,
+        rng: &SharedRng,
+    ) -> Result<Self, StoreError> {
+        let mut salts = SealSalts::get(&*inner)?.unwrap_or_default();
+        let wrapped = WrappedKeys::get(&*inner)?.unwrap_or_default();
+        let key_index = u32::try_from(salts.0.len()).map_err(|_| StoreError::Unusable {
+            detail: "the store has been opened too many times".to_owned(),
+        })?;
+        let mut batch = Batch::default();
+        // Reserve space for the new secret. A reallocation would leave a copy of the secrets in memory that
+        // is not zeroized.
+        let mut secrets = Zeroizing::new(Vec::with_capacity(salts.0.len() + 1));
+        secrets.extend(salts.0.iter().map(|salt| derive_data_key(key, salt)));
+        let salt = rng.with(|rng| rng.random());
+        salts.0.push(salt);
+        match disk_keys {
+            Some(disk_keys) => {
+                disk_keys.unwrap_all(&wrapped, &mut secrets)?;
+                // Use a random data key, so that the cluster key alone cannot decrypt new values.
+                secrets.push(rng.with(|rng| rng.random()));
+                disk_keys.wrap_all(&secrets, rng)?.put(&mut batch);
+                FormatVersion(FORMAT_VERSION).put(&mut batch);
+            }
+            None if wrapped.0.is_empty() => secrets.push(derive_data_key(key, &salt)),
+            None => {
+                let detail = "it is encrypted with a disk key; set keys.disk_key_file to that key's file";
+                return Err(StoreError::Unusable { detail: detail.to_owned() });
+            }
+        }
+        salts.put(&mut batch);
+        inner.apply(batch)?;
+        // Sync before encrypting anything, so that no value can survive a crash without its data key.
+        inner.sync()?;
+        let data_keys = secrets.iter().map(aead_key).collect::<Result<_, _>>()?;
+        Ok(Self { inner, data_keys, current_key_index: key_index, nonce_counter: AtomicU64::new(0) })
+    }
+
+    /// Derives the key for [`Self::open`] from the cluster key and the store's ID.
+    #[must_use]
+    pub fn derive_key(cluster_key: &[u8; 32], store_id: &[u8; 16]) -> [u8; 32] {
+        let mut hasher = blake3::Hasher::new_derive_key("sojourn 2026-11 key at rest v1");
+        hasher.update(cluster_key).update(store_id);
+        hasher.finalize().into()
+    }
+
+    /// Encrypts `value` in place, which avoids a second buffer for large log blocks.
+    fn encrypt(&self, tree: Tree, key: &[u8], value: &mut Vec<u8>) -> Result<(), StoreError> {
+        let encryption_error = || StoreError::Unusable { detail: "cannot encrypt a value".to_owned() };
+        let nonce = build_nonce(self.current_key_index, self.nonce_counter.fetch_add(1, Ordering::Relaxed));
+        let sealing_key = self.data_keys.last().ok_or_else(encryption_error)?;
+        value.reserve_exact(HEADER_BYTES + AES_256_GCM.tag_len());
+        value.splice(..0, [CIPHERTEXT_FORMAT].into_iter().chain(nonce));
+        let nonce = Nonce::assume_unique_for_key(nonce);
+        let tag = sealing_key.seal_in_place_separate_tag(
+            nonce,
+            associated_data(tree, key),
+            &mut value[HEADER_BYTES..],
+        );
+        value.extend_from_slice(tag.map_err(|_| encryption_error())?.as_ref());
+        Ok(())
+    }
+
+    fn decrypt(&self, tree: Tree, key: &[u8], mut sealed: Vec<u8>) -> Result<Vec<u8>, StoreError> {
+        if tree == Tree::Meta {
+            return Ok(sealed);
+        }
+        let (header, text) = sealed
+            .split_first_chunk_mut::<HEADER_BYTES>()
+            .ok_or_else(|| decryption_error(tree, "it is too short"))?;
+        let [CIPHERTEXT_FORMAT, nonce @ ..] = *header else {
+            return Err(decryption_error(tree, "unknown format"));
+        };
+        let [a, b, c, d, ..] = nonce;
+        let key_index = u32::from_be_bytes([a, b, c, d]) as usize;
+        let opening_key =
+            self.data_keys.get(key_index).ok_or_else(|| decryption_error(tree, "unknown encryption key"))?;
+        let nonce = Nonce::assume_unique_for_key(nonce);
+        let opened = opening_key.open_in_place(nonce, associated_data(tree, key), text);
+        // Copy into a buffer of the exact size, because records stay in memory for a long time.
+        Ok(opened.map_err(|_| decryption_error(tree, "authentication failed during decryption"))?.to_vec())
+    }
+
+    fn decrypt_entry(&self, tree: Tree, (key, sealed): Entry) -> Result<Entry, StoreError> {
+        let value = self.decrypt(tree, &key, sealed)?;
+        Ok((key, value))
+    }
+}
+
+impl Store for EncryptedStore {
+    fn get(&self, tree: Tree, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
+        self.inner.get(tree, key)?.map(|sealed| self.decrypt(tree, key, sealed)).transpose()
+    }
+
+    fn apply(&self, mut batch: Batch) -> Result<(), StoreError> {
+        for (tree, key, value) in &mut batch.changes {
+            if let Some(value) = value.as_mut().filter(|_| *tree != Tree::Meta) {
+                self.encrypt(*tree, key, value)?;
+            }
+        }
+        self.inner.apply(batch)
+    }
+
+    fn scan(&self, tree: Tree, from: &[u8], to: &[u8], items_max: usize) -> Result<Vec<Entry>, StoreError> {
+        let entries = self.inner.scan(tree, from, to, items_max)?;
+        entries.into_iter().map(|entry| self.decrypt_entry(tree, entry)).collect()
+    }
+
+    fn last_before(&self, tree: Tree, to: &[u8]) -> Result<Option<Entry>, StoreError> {
+        self.inner.last_before(tree, to)?.map(|entry| self.decrypt_entry(tree, entry)).transpose()
+    }
+
+    fn sync(&self) -> Result<(), StoreError> {
+        self.inner.sync()
+    }
+
+    fn sync_log(&self) -> Result<(), StoreError> {
+        self.inner.sync_log()
+    }
+
+    fn disk_bytes(&self) -> Result<u64, StoreError> {
+        self.inner.disk_bytes()
+    }
+
+    fn free_bytes(&self) -> Result<Option<u64>, StoreError> {
+        self.inner.free_bytes()
+    }
+
+    fn compactions(&self) -> u64 {
+        self.inner.compactions()
+    }
+}
+
+fn derive_data_key(key: &[u8; 32], salt: &[u8; 16]) -> [u8; 32] {
+    let mut hasher = blake3::Hasher::new_derive_key(DATA_KEY_DERIVATION_CONTEXT);
+    hasher.update(key).update(salt);
+    hasher.finalize().into()
+}
+
+fn aead_key(secret: &[u8; 32]) -> Result<LessSafeKey, StoreError> {
+    let invalid_key_error = |_| StoreError::Unusable { detail: "invalid at-rest encryption key".to_owned() };
+    Ok(LessSafeKey::new(UnboundKey::new(&AES_256_GCM, secret).map_err(invalid_key_error)?))
+}
+
+fn build_nonce(key_index: u32, counter: u64) -> [u8; NONCE_LEN] {
+    let mut nonce = [0; NONCE_LEN];
+    let (high, low) = nonce.split_at_mut(4);
+    high.copy_from_slice(&key_index.to_be_bytes());
+    low.copy_from_slice(&counter.to_be_bytes());
+    nonce
+}
+
+fn associated_data(tree: Tree, key: &[u8]) -> Aad<Vec<u8>> {
+    Aad::from([&[CIPHERTEXT_FORMAT, tree as u8], key].concat())
+}
+
+fn decryption_error(tree: Tree, detail: &str) -> StoreError {
+    StoreError::Corrupt {
+        place: format!("an encrypted value in the tree {tree:?}"),
+        detail: detail.to_owned(),
+    }
+}
+
+#[deprecated(note = "renamed to `EncryptedStore`")]
+#[doc(hidden)]
+pub type SealedStore = EncryptedStore;
+
+#[cfg(test)]
+mod tests;

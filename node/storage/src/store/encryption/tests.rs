@@ -1,0 +1,150 @@
+use std::collections::BTreeSet;
+
+use super::*;
+use crate::store::{Crash, SimDisk};
+
+const SECRET: &[u8] = b"nobody may read this";
+
+fn open(disk: &SimDisk, key: u8, seed: u64) -> EncryptedStore {
+    EncryptedStore::open(Arc::new(disk.open()), &[key; 32], &SharedRng::from_seed(seed)).unwrap()
+}
+
+fn put(store: &dyn Store, tree: Tree, key: &[u8], value: &[u8]) {
+    let mut batch = Batch::default();
+    batch.put(tree, key, value);
+    store.apply(batch).unwrap();
+}
+
+/// Returns a record's value as it is stored on disk, without decrypting it.
+fn read_ciphertext(disk: &SimDisk, key: &[u8]) -> Vec<u8> {
+    disk.open().get(Tree::Records, key).unwrap().unwrap()
+}
+
+#[test]
+fn encrypts_all_trees_except_meta() {
+    let disk = SimDisk::new();
+    let store = open(&disk, 1, 1);
+    for tree in [Tree::Meta, Tree::Log, Tree::Records, Tree::Partitions, Tree::Raft] {
+        put(&store, tree, b"k", SECRET);
+    }
+    let plain = disk.open();
+    for tree in [Tree::Log, Tree::Records, Tree::Partitions, Tree::Raft] {
+        let sealed = plain.get(tree, b"k").unwrap().unwrap();
+        assert!(!sealed.windows(SECRET.len()).any(|window| window == SECRET), "{tree:?}");
+        assert_eq!(sealed.len(), SECRET.len() + HEADER_BYTES + 16);
+    }
+    assert_eq!(plain.get(Tree::Meta, b"k").unwrap().unwrap(), SECRET);
+}
+
+#[test]
+fn detects_every_bit_flip() {
+    let disk = SimDisk::new();
+    put(&open(&disk, 1, 1), Tree::Records, b"k", SECRET);
+    for bit in 0..read_ciphertext(&disk, b"k").len() * 8 {
+        disk.flip_bit(Tree::Records, b"k", bit);
+        let error = open(&disk, 1, 1).get(Tree::Records, b"k").unwrap_err();
+        assert!(matches!(error, StoreError::Corrupt { .. }), "bit {bit}: {error}");
+        disk.flip_bit(Tree::Records, b"k", bit);
+    }
+    assert_eq!(open(&disk, 1, 1).get(Tree::Records, b"k").unwrap().unwrap(), SECRET);
+}
+
+#[test]
+fn rejects_moved_or_truncated_value_and_wrong_key() {
+    let disk = SimDisk::new();
+    put(&open(&disk, 1, 1), Tree::Records, b"k", SECRET);
+    let sealed = read_ciphertext(&disk, b"k");
+    let plain = disk.open();
+    put(&plain, Tree::Records, b"other", &sealed);
+    put(&plain, Tree::Log, b"k", &sealed);
+    put(&plain, Tree::Records, b"cut", &sealed[..sealed.len() - 1]);
+    put(&plain, Tree::Records, b"empty", b"");
+    let store = open(&disk, 1, 1);
+    let is_rejected = |tree, key: &[u8]| matches!(store.get(tree, key), Err(StoreError::Corrupt { .. }));
+    assert!(is_rejected(Tree::Records, b"other") && is_rejected(Tree::Log, b"k"));
+    assert!(is_rejected(Tree::Records, b"cut") && is_rejected(Tree::Records, b"empty"));
+    assert!(store.scan(Tree::Records, b"", b"z", 9).is_err() && store.last_before(Tree::Log, b"z").is_err());
+    assert_eq!(store.get(Tree::Records, b"k").unwrap().unwrap(), SECRET);
+    assert!(open(&disk, 2, 1).get(Tree::Records, b"k").is_err(), "opened with another key");
+}
+
+#[test]
+fn nonces_are_unique_across_crashes() {
+    let disk = SimDisk::new();
+    let mut nonces = BTreeSet::new();
+    for _ in 0..5 {
+        let store = open(&disk, 1, 1);
+        for number in 0..10_u8 {
+            put(&store, Tree::Records, &[number], SECRET);
+            let sealed = store.inner.get(Tree::Records, &[number]).unwrap().unwrap();
+            assert!(nonces.insert(sealed[..HEADER_BYTES].to_vec()), "start {:?}", store.current_key_index);
+        }
+        disk.crash(Crash::Clean);
+    }
+}
+
+#[test]
+fn cloned_disk_uses_a_different_data_key() {
+    let disk = SimDisk::new();
+    let clone = SimDisk::new();
+    put(&open(&disk, 1, 1), Tree::Records, b"k", SECRET);
+    put(&open(&clone, 1, 2), Tree::Records, b"k", SECRET);
+    let sealed = read_ciphertext(&disk, b"k");
+    let other = read_ciphertext(&clone, b"k");
+    assert_eq!(sealed[..HEADER_BYTES], other[..HEADER_BYTES], "the nonces were to be the same");
+    assert_ne!(sealed, other);
+}
+
+#[test]
+fn keys_at_rest_differ_by_cluster_and_disk() {
+    let keys = [(1, 1), (1, 2), (2, 1)]
+        .map(|(cluster, disk)| EncryptedStore::derive_key(&[cluster; 32], &[disk; 16]));
+    assert_eq!(BTreeSet::from(keys).len(), 3);
+}
+
+fn open_with_disk_key(
+    disk: &SimDisk,
+    cluster: u8,
+    current: u8,
+    previous: Option<u8>,
+) -> Result<EncryptedStore, StoreError> {
+    let disk_keys = DiskKeys { current: [current; 32], previous: previous.map(|key| [key; 32]) };
+    let rng = SharedRng::from_seed(u64::from(current));
+    let inner = Arc::new(disk.open());
+    EncryptedStore::open_with(inner, &[cluster; 32], Some(&disk_keys), &rng)
+}
+
+#[test]
+fn disk_key_rotation_keeps_all_values_readable() {
+    let disk = SimDisk::new();
+    put(&open(&disk, 1, 1), Tree::Records, b"1", SECRET);
+    put(&open_with_disk_key(&disk, 1, 10, None).unwrap(), Tree::Records, b"2", SECRET);
+    put(&open_with_disk_key(&disk, 1, 11, Some(10)).unwrap(), Tree::Records, b"3", SECRET);
+    // The new disk key is sufficient, without the old disk key or the original cluster key.
+    let store = open_with_disk_key(&disk, 99, 11, None).unwrap();
+    for key in [b"1", b"2", b"3"] {
+        assert_eq!(store.get(Tree::Records, key).unwrap().unwrap(), SECRET, "{key:?}");
+    }
+    let error_message =
+        |opened: Result<EncryptedStore, StoreError>| opened.err().expect("refused").to_string();
+    assert!(error_message(open_with_disk_key(&disk, 1, 10, None)).contains("previous_disk_key_file"));
+    assert!(error_message(open_with_disk_key(&disk, 1, 12, Some(10))).contains("previous_disk_key_file"));
+    let without = EncryptedStore::open(Arc::new(disk.open()), &[1; 32], &SharedRng::from_seed(5));
+    assert!(error_message(without).contains("disk_key_file"));
+    assert!(open_with_disk_key(&disk, 1, 11, None).is_ok(), "a refusal changes nothing");
+}
+
+#[test]
+fn cluster_key_cannot_decrypt_store_with_disk_key() {
+    let disk = SimDisk::new();
+    put(&open_with_disk_key(&disk, 1, 10, None).unwrap(), Tree::Records, b"k", SECRET);
+    let salts = SealSalts::get(&disk.open()).unwrap().unwrap();
+    let derived: Vec<_> = salts.0.iter().map(|salt| derive_data_key(&[1; 32], salt)).collect();
+    let thief = EncryptedStore {
+        inner: Arc::new(disk.open()),
+        data_keys: derived.iter().map(|secret| aead_key(secret).unwrap()).collect(),
+        current_key_index: 1,
+        nonce_counter: AtomicU64::new(0),
+    };
+    assert!(thief.get(Tree::Records, b"k").is_err());
+}

@@ -1,0 +1,121 @@
+//! Loads or generates the plan that the command-line arguments select, and formats the commands that replay a
+//! plan.
+
+use std::path::Path;
+
+use sojourn_sim::plan::{Level, PLAN_VERSION, Plan, generate_plan};
+use sojourn_sim::{plan_validation, scenarios};
+
+use super::args::{self, PlanArgs};
+use super::error::CliError;
+
+/// Returns the plan that the arguments select: a plan file, or the plan generated from a seed.
+pub(crate) fn plan_from_args(args: &PlanArgs) -> Result<Plan, CliError> {
+    check_plan_version(args.plan_version.unwrap_or(PLAN_VERSION), "the seed is for")?;
+    if let Some(path) = &args.plan {
+        let plan = load_plan_file(path)?;
+        let level = args.level.map_or(plan.level, Level::from);
+        return Ok(Plan { level, ..plan });
+    }
+    let scenario = args.scenario.as_deref();
+    plan_from_seed(args.seed.unwrap_or_default(), resolve_level(args.level, scenario), scenario)
+}
+
+/// Returns the requested level. Without one, returns the scenario's default level, or the core level if there
+/// is no scenario.
+pub(crate) fn resolve_level(requested: Option<args::Level>, scenario: Option<&str>) -> Level {
+    let default_for_scenario = || scenario.map_or(Level::Core, scenarios::default_level);
+    requested.map_or_else(default_for_scenario, Level::from)
+}
+
+/// Generates the plan for a seed, from the named scenario or else at random.
+pub(crate) fn plan_from_seed(seed: u64, level: Level, scenario: Option<&str>) -> Result<Plan, CliError> {
+    let Some(name) = scenario else { return Ok(generate_plan(seed, level)) };
+    scenarios::find(name)?.plan(seed, level).map_err(|error| CliError::Usage(error.to_string()))
+}
+
+fn load_plan_file(path: &Path) -> Result<Plan, CliError> {
+    let text =
+        std::fs::read_to_string(path).map_err(|error| CliError::for_file("cannot read", path, error))?;
+    let invalid_plan =
+        |detail: String| CliError::Usage(format!("{} is not a valid plan: {detail}", path.display()));
+    let plan: Plan = serde_json::from_str(&text).map_err(|error| invalid_plan(error.to_string()))?;
+    check_plan_version(plan.version, "the plan file has")?;
+    plan_validation::validate(&plan).map_err(|error| invalid_plan(error.to_string()))?;
+    Ok(plan)
+}
+
+fn check_plan_version(version: u32, message_prefix: &str) -> Result<(), CliError> {
+    if version == PLAN_VERSION {
+        return Ok(());
+    }
+    Err(CliError::Usage(format!(
+        "{message_prefix} plan version {version}, but this build has plan version {PLAN_VERSION} and would not \
+         reproduce the run; build the commit that produced it"
+    )))
+}
+
+/// Returns the command that replays the plan selected by `args`.
+pub(crate) fn replay_command_for_args(args: &PlanArgs, plan: &Plan) -> String {
+    match &args.plan {
+        Some(path) => replay_command_for_file(path, args.level.map(Level::from)),
+        None => replay_command_for_seed(plan.seed, plan.level, args.scenario.as_deref()),
+    }
+}
+
+/// Returns the command that replays a plan file. If `level` is `None`, the replay uses the level in the file.
+pub(crate) fn replay_command_for_file(path: &Path, level: Option<Level>) -> String {
+    let level = level.map(|level| format!(" --level {}", level.name())).unwrap_or_default();
+    format!("sojourn-sim replay --plan {}{level}", path.display())
+}
+
+/// Returns the command that replays a seed.
+pub(crate) fn replay_command_for_seed(seed: u64, level: Level, scenario: Option<&str>) -> String {
+    let level = level.name();
+    let scenario = scenario.map(|name| format!(" --scenario {name}")).unwrap_or_default();
+    format!("sojourn-sim replay {seed} --level {level}{scenario} --plan-version {PLAN_VERSION}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn replay_command_includes_level_scenario_and_plan_version() {
+        let command = replay_command_for_seed(7, Level::Full, Some("disk-full"));
+        assert_eq!(
+            command,
+            format!("sojourn-sim replay 7 --level full --scenario disk-full --plan-version {PLAN_VERSION}")
+        );
+    }
+
+    fn parse_args(words: &[&str]) -> PlanArgs {
+        #[derive(clap::Parser)]
+        struct Command {
+            #[command(flatten)]
+            plan: PlanArgs,
+        }
+        let words = std::iter::once(&"sojourn-sim").chain(words);
+        <Command as clap::Parser>::try_parse_from(words).unwrap().plan
+    }
+
+    #[test]
+    fn replay_command_matches_original_arguments() {
+        let replay_for = |words: &[&str]| {
+            let args = parse_args(words);
+            let plan = args.plan.is_none().then(|| plan_from_args(&args).unwrap());
+            replay_command_for_args(&args, &plan.unwrap_or_else(|| generate_plan(1, Level::Core)))
+        };
+        let command = replay_for(&["3", "--scenario", "disk-full"]);
+        assert_eq!(command, replay_command_for_seed(3, Level::Core, Some("disk-full")));
+        let command = replay_for(&["3", "--scenario", "raft-of-a-lost-disk"]);
+        assert_eq!(
+            command,
+            replay_command_for_seed(3, Level::Full, Some("raft-of-a-lost-disk")),
+            "where it failed"
+        );
+        assert_eq!(replay_for(&["--plan", "small.json"]), "sojourn-sim replay --plan small.json");
+        let command = replay_for(&["--plan", "small.json", "--level", "full"]);
+        assert_eq!(command, "sojourn-sim replay --plan small.json --level full");
+    }
+}

@@ -1,0 +1,72 @@
+//! Drains and removes nodes, as an operator does with `sojourn node drain` and `sojourn node remove`.
+
+use sojourn_node::membership::{Change, NodeState as Member};
+use sojourn_node::session::ReplicaId;
+
+use super::World;
+use super::cluster::{OPERATOR_POLL_INTERVAL_US, OPERATOR_RETRY_INTERVAL_US};
+use crate::plan::NodeId;
+use crate::record::RunEvent;
+
+impl World {
+    /// Returns whether `node` is active and its region has another active node.
+    pub(super) fn can_drain(&self, node: NodeId) -> bool {
+        let state = self.raft.committed_state();
+        let Some(member) = self.replica_of(node).and_then(|replica| state.nodes.get(&replica)) else {
+            return false;
+        };
+        let mut others = state.nodes.values().filter(|other| other.replica != member.replica);
+        member.state == Member::Active
+            && others.any(|other| other.region == member.region && other.state == Member::Active)
+    }
+
+    /// Starts draining a node. With `remove_after`, the node is removed once its handover is complete.
+    pub(super) fn drain_node(&mut self, fault_index: usize, node: NodeId, remove_after: bool) {
+        let Some(replica) = self.replica_of(node) else { return };
+        self.faults.drained_replicas.insert(fault_index, replica);
+        drop(self.propose(None, Change::SetState { replica, state: Member::Draining }));
+        self.poll_drain(fault_index, node, remove_after);
+    }
+
+    fn poll_drain(&mut self, fault_index: usize, node: NodeId, remove_after: bool) {
+        let Some(replica) = self.faults.drained_replicas.get(&fault_index).copied() else { return };
+        if !self.has_handed_over(node, replica) {
+            return self.schedule_after_us(OPERATOR_POLL_INTERVAL_US, move |world| {
+                world.poll_drain(fault_index, node, remove_after)
+            });
+        }
+        self.record(RunEvent::HandoverCompleted { node });
+        self.mark_fault_observed(fault_index);
+        if remove_after {
+            self.faults.drained_replicas.remove(&fault_index);
+            self.remove_replica(replica);
+        }
+    }
+
+    /// Returns whether a draining node has stopped serving, and reports that other replicas have confirmed
+    /// all of its data.
+    fn has_handed_over(&mut self, node: NodeId, replica: ReplicaId) -> bool {
+        let epoch = self.raft.committed_state().epoch;
+        let Some(machine) = self.machine(node).filter(|machine| machine.is_up()) else { return false };
+        let Some(running) =
+            machine.running.as_ref().filter(|running| running.context.origin.replica == replica)
+        else {
+            return false;
+        };
+        let membership = running.context.membership();
+        membership.epoch == epoch
+            && !membership.serves_traffic(replica)
+            && running.replication_core.handover(&*running.context.engine).unconfirmed == 0
+    }
+
+    /// Reactivates a drained replica, and retries until the change is committed.
+    pub(super) fn reactivate_replica(&mut self, replica: ReplicaId) {
+        drop(self.propose(None, Change::SetState { replica, state: Member::Active }));
+        self.schedule_after_us(OPERATOR_RETRY_INTERVAL_US, move |world| {
+            let state = world.raft.committed_state();
+            if state.nodes.get(&replica).is_some_and(|node| node.state == Member::Draining) {
+                world.reactivate_replica(replica);
+            }
+        });
+    }
+}

@@ -1,0 +1,150 @@
+//! One direction of a connection. Frames arrive in order, and are delayed by latency, retransmissions and
+//! network partitions.
+
+use std::collections::VecDeque;
+
+use sojourn_node::env::Rng;
+
+use super::{Frame, LinkConnection};
+use crate::core_level::network::{NetworkFault, PathState};
+use crate::core_level::world::World;
+use crate::plan::PartitionMode;
+
+/// TCP's initial retransmission timeout.
+const RETRANSMIT_US: u64 = 200_000;
+
+/// The probability that a lost packet resets the connection, in parts per thousand.
+const RESET_ON_LOSS_PERMILLE: u32 = 20;
+
+/// The percentage of connections that are reset when a network partition that dropped their frames heals.
+const RESET_ON_HEAL_PERCENT: u32 = 50;
+
+/// The frames in flight in one direction of a connection.
+#[derive(Default)]
+pub(super) struct FrameStream {
+    in_flight: VecDeque<Frame>,
+    last_arrival_us: u64,
+    /// The number of frames whose arrival a network partition is blocking.
+    blocked_frames: usize,
+    /// Whether the network partition dropped any of the blocked frames, so that TCP would have to retransmit
+    /// them.
+    has_dropped_frames: bool,
+}
+
+impl FrameStream {
+    pub(super) fn clear(&mut self) {
+        *self = Self { last_arrival_us: self.last_arrival_us, ..Self::default() };
+    }
+}
+
+impl World {
+    /// Sends a frame from one side of a connection. Packet loss delays the frame or resets the connection.
+    pub(in crate::core_level) fn send_frame(&mut self, conn: u64, side: usize, frame: Frame) {
+        let Some(connection) = self.connections.get(&conn).filter(|connection| connection.end(side).is_open)
+        else {
+            return;
+        };
+        let from = connection.end(side).node;
+        let to = connection.end(side ^ 1).node;
+        let mut delay_us = self.sample_latency_us(from, to);
+        let loss = |effect: &NetworkFault| match effect {
+            NetworkFault::Loss { permille } => Some(*permille),
+            _ => None,
+        };
+        let mut retransmit_delay_us = RETRANSMIT_US;
+        while let Some(fault) = self.network.roll_for_fault(&mut self.rng, loss) {
+            self.mark_fault_observed(fault);
+            if self.rng.random_range(0..1_000) < RESET_ON_LOSS_PERMILLE {
+                return self.schedule_after_us(0, move |world| world.reset_connection(conn));
+            }
+            delay_us += retransmit_delay_us;
+            retransmit_delay_us = (retransmit_delay_us * 2).min(3_000_000);
+        }
+        let at_us = self.now_us() + delay_us;
+        let Some(stream) =
+            self.connections.get_mut(&conn).and_then(|connection| connection.streams.get_mut(side))
+        else {
+            return;
+        };
+        stream.in_flight.push_back(frame);
+        // A frame never arrives before the previous one, even if its own latency is lower.
+        stream.last_arrival_us = stream.last_arrival_us.max(at_us);
+        let at_us = stream.last_arrival_us;
+        self.schedule_at_us(at_us, move |world| world.deliver_next_frame(conn, side));
+    }
+
+    /// Delivers the next frame of a stream, unless a network partition blocks it.
+    fn deliver_next_frame(&mut self, conn: u64, side: usize) {
+        let Some(connection) = self.connections.get(&conn) else { return };
+        let path = self.network.path_state(connection.end(side).node, connection.end(side ^ 1).node);
+        let Some(stream) =
+            self.connections.get_mut(&conn).and_then(|connection| connection.streams.get_mut(side))
+        else {
+            return;
+        };
+        if let PathState::Blocked { fault, mode } = path {
+            stream.blocked_frames += 1;
+            stream.has_dropped_frames |= mode == PartitionMode::Drop;
+            return self.mark_fault_observed(fault);
+        }
+        if stream.blocked_frames > 0 {
+            stream.blocked_frames += 1;
+            return;
+        }
+        if let Some(frame) = stream.in_flight.pop_front() {
+            self.deliver_frame(conn, side ^ 1, frame);
+        }
+    }
+
+    fn deliver_frame(&mut self, conn: u64, side: usize, frame: Frame) {
+        let Some(connection) = self.connections.get_mut(&conn) else { return };
+        let end = connection.end_mut(side);
+        if end.is_open
+            && self.nodes.get(usize::from(end.node.0)).is_some_and(|node| node.generation == end.generation)
+        {
+            end.inbox.push_back(frame);
+            return self.process_inbox(conn, side);
+        }
+        // The receiving process is gone. A restarted node resets the unknown connection, but a node that is
+        // down does not respond.
+        let is_running = self.nodes.get(usize::from(end.node.0)).is_some_and(|node| node.running.is_some());
+        end.is_open = false;
+        if is_running {
+            self.schedule_after_us(0, move |world| world.close_silently(conn, side ^ 1));
+        } else if !connection.end(side ^ 1).is_open {
+            self.schedule_connection_cleanup(conn);
+        }
+    }
+
+    /// Resumes delivery on every stream whose network partition has healed.
+    pub(in crate::core_level) fn deliver_blocked_frames(&mut self) {
+        let is_unblocked = |world: &Self, conn: &LinkConnection, side: usize| {
+            conn.streams.get(side).is_some_and(|stream| stream.blocked_frames > 0)
+                && world.network.path_state(conn.end(side).node, conn.end(side ^ 1).node) == PathState::Open
+        };
+        let waiting: Vec<(u64, usize)> = self
+            .connections
+            .iter()
+            .flat_map(|(id, conn)| [(*id, conn, 0), (*id, conn, 1)])
+            .filter(|(_, conn, side)| is_unblocked(self, conn, *side))
+            .map(|(id, _, side)| (id, side))
+            .collect();
+        for (conn, side) in waiting {
+            let Some(connection) = self.connections.get_mut(&conn) else { continue };
+            let from = connection.end(side).node;
+            let to = connection.end(side ^ 1).node;
+            let Some(stream) = connection.streams.get_mut(side) else { continue };
+            let blocked_frames = std::mem::take(&mut stream.blocked_frames);
+            if std::mem::take(&mut stream.has_dropped_frames)
+                && self.rng.random_range(0..100) < RESET_ON_HEAL_PERCENT
+            {
+                self.reset_connection(conn);
+                continue;
+            }
+            let delay_us = self.sample_latency_us(from, to);
+            for _ in 0..blocked_frames {
+                self.schedule_after_us(delay_us, move |world| world.deliver_next_frame(conn, side));
+            }
+        }
+    }
+}

@@ -1,0 +1,125 @@
+//! Routes one client request to a node that stores the session, and returns the response.
+
+use std::sync::Weak;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use sojourn_node::session::{Partition, VersionVector};
+use tokio::sync::oneshot;
+
+use super::request::ClientRequest;
+use super::serve::{NodeResponse, handle_request};
+use crate::core_level::layout;
+use crate::core_level::world::World;
+use crate::plan::NodeId;
+use crate::record::{Rejection, RequestResult};
+
+/// The result of sending a request to one node.
+enum AttemptResult {
+    /// The node did not accept the request, so the client may try another node.
+    NotAccepted,
+    Completed(NodeResponse),
+}
+
+/// Tries nodes until one accepts the request, starting in the client's region. If `only_node` is set, only
+/// that node is tried.
+///
+/// Returns the node that handled the request, the result and the causal token.
+pub(in crate::core_level) async fn send_request(
+    weak_world: &Weak<Mutex<World>>,
+    region: usize,
+    only_node: Option<NodeId>,
+    request: ClientRequest,
+    timeout: Duration,
+) -> (Option<NodeId>, RequestResult, Option<VersionVector>) {
+    // A write that times out may still have been applied, whereas a read has no effect.
+    let timeout_result =
+        if request.is_write() { RequestResult::Unknown } else { rejected(Rejection::Unavailable) };
+    let mut last_node = None;
+    let attempts = async {
+        let nodes = match only_node {
+            Some(node) => vec![node],
+            None => candidate_nodes(weak_world, region, request.target.partition),
+        };
+        for node in nodes {
+            last_node = Some(node);
+            if let AttemptResult::Completed(response) =
+                send_to_node(weak_world, node, request.clone(), timeout).await
+            {
+                return response;
+            }
+        }
+        last_node = None;
+        NodeResponse { result: rejected(Rejection::Unavailable), token: None }
+    };
+    match tokio::time::timeout(timeout, attempts).await {
+        Ok(response) => (last_node, response.result, response.token),
+        Err(_) => (last_node, timeout_result, None),
+    }
+}
+
+fn rejected(rejection: Rejection) -> RequestResult {
+    RequestResult::Rejected(rejection)
+}
+
+/// Returns the replicas of `partition` in the committed layout. Those in the client's region come first, in
+/// round-robin order.
+fn candidate_nodes(weak_world: &Weak<Mutex<World>>, region: usize, partition: Partition) -> Vec<NodeId> {
+    let Some(sim) = weak_world.upgrade() else { return Vec::new() };
+    let mut world = sim.lock();
+    let membership = world.raft.committed_membership();
+    let offset = world.next_round_robin_index();
+    let mut local_nodes = Vec::new();
+    let mut remote_nodes = Vec::new();
+    for replica in layout::serving_replicas(&membership, partition) {
+        let Some(node) = world.raft.node_of_replica(replica) else { continue };
+        let is_local = world.machine(node).is_some_and(|machine| machine.region == region);
+        if is_local { local_nodes.push(node) } else { remote_nodes.push(node) }
+    }
+    if !local_nodes.is_empty() {
+        let local_count = local_nodes.len();
+        local_nodes.rotate_left(offset % local_count);
+    }
+    local_nodes.extend(remote_nodes);
+    local_nodes
+}
+
+async fn send_to_node(
+    weak_world: &Weak<Mutex<World>>,
+    node: NodeId,
+    request: ClientRequest,
+    timeout: Duration,
+) -> AttemptResult {
+    let Some(delay) = sample_client_latency(weak_world) else { return AttemptResult::NotAccepted };
+    tokio::time::sleep(delay).await;
+    let (send, receive) = oneshot::channel();
+    {
+        let Some(sim) = weak_world.upgrade() else { return AttemptResult::NotAccepted };
+        let mut world = sim.lock();
+        let Some(running) = world.machine(node).and_then(|machine| machine.running.as_ref()) else {
+            return AttemptResult::NotAccepted;
+        };
+        let context = running.context.clone();
+        let weak_world = weak_world.clone();
+        let callee = context.clone();
+        let task =
+            async move { drop(send.send(handle_request(&weak_world, &callee, request, timeout).await)) };
+        context.env.spawn.spawn("call", Box::pin(task));
+    }
+    let unknown = NodeResponse { result: RequestResult::Unknown, token: None };
+    let response = match receive.await {
+        Ok(Some(response)) => response,
+        Ok(None) => return AttemptResult::NotAccepted,
+        // The node died while handling the request.
+        Err(_) => unknown.clone(),
+    };
+    let Some(delay) = sample_client_latency(weak_world) else { return AttemptResult::Completed(unknown) };
+    tokio::time::sleep(delay).await;
+    AttemptResult::Completed(response)
+}
+
+fn sample_client_latency(weak_world: &Weak<Mutex<World>>) -> Option<Duration> {
+    let sim = weak_world.upgrade()?;
+    let world = &mut *sim.lock();
+    Some(Duration::from_micros(world.network.sample_client_latency_us(&mut world.rng)))
+}

@@ -1,0 +1,327 @@
+//! Simulated RPCs between nodes, which fetch single records and transfer whole partitions.
+
+use std::future::Future;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use sojourn_node::env::Rng;
+use sojourn_node::membership::Change;
+use sojourn_node::replication::core::Event;
+use sojourn_node::replication::{
+    FetchScope, PARTIAL_RECORDS_PER_FETCH_MAX, PeerRecord, Replica, TransferIn, TransferOut, by_partition,
+    caller, check_caller, compare_records, complete_partial_records, complete_partition_records,
+    decode_fetch_response, lapse_idle, nearest_first, serve_fetch_request,
+};
+use sojourn_node::session::{Dot, Key, Partition, ReplicaId};
+use tokio::sync::oneshot;
+
+use super::network::PathState;
+use super::node::{NodeContext, parse_node_address};
+use super::world::World;
+use crate::plan::NodeId;
+
+/// If no record becomes partial for this long, the node retries all records that are still partial.
+const PARTIAL_RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+type WeakWorld = Weak<Mutex<World>>;
+
+/// Waits until a message from one node arrives at another. The message is delayed for as long as a network
+/// partition blocks it or the receiver is paused. Returns `None` if the run has ended.
+async fn wait_for_delivery(weak_world: &WeakWorld, from: NodeId, to: NodeId) -> Option<()> {
+    loop {
+        let (is_deliverable, latency_us, unblocked) = {
+            let sim = weak_world.upgrade()?;
+            let mut world = sim.lock();
+            let is_deliverable = match world.network.path_state(from, to) {
+                PathState::Open => !world.machine(to)?.is_paused,
+                PathState::Blocked { fault, .. } => {
+                    world.mark_fault_observed(fault);
+                    false
+                }
+            };
+            (is_deliverable, world.sample_latency_us(from, to), world.network.unblocked.clone())
+        };
+        if is_deliverable {
+            tokio::time::sleep(Duration::from_micros(latency_us)).await;
+            return Some(());
+        }
+        unblocked.notified().await;
+    }
+}
+
+/// Makes an RPC by running `serve` on the node of `replica`. Returns `None` if that node is down, rejects the
+/// caller or dies before it responds.
+async fn call_peer<T: Send + 'static, Serve: Future<Output = Option<T>> + Send + 'static>(
+    weak_world: &WeakWorld,
+    context: &NodeContext,
+    replica: ReplicaId,
+    serve: impl FnOnce(Arc<NodeContext>) -> Serve + Send,
+) -> Option<T> {
+    let membership = context.membership();
+    let node = membership.nodes.get(&replica)?;
+    let to = parse_node_address(&node.address)?;
+    let request = caller(&membership, context.origin);
+    wait_for_delivery(weak_world, context.node, to).await?;
+    let (send, receive) = oneshot::channel();
+    {
+        let sim = weak_world.upgrade()?;
+        let mut world = sim.lock();
+        let callee = world.machine(to)?.running.as_ref()?.context.clone();
+        check_caller(&callee.membership(), callee.origin.replica, Some(&request), &context.identity).ok()?;
+        let response_future = serve(callee.clone());
+        // Run the handler as a task of the callee, so that it pauses and dies with that node.
+        callee.env.spawn.spawn("call", Box::pin(async move { drop(send.send(response_future.await)) }));
+    }
+    let response = receive.await.ok()??;
+    wait_for_delivery(weak_world, to, context.node).await?;
+    Some(response)
+}
+
+/// Fetches records from one replica, like the replication driver's `fetch_from`.
+pub(super) async fn fetch_from(
+    weak_world: &WeakWorld,
+    context: &NodeContext,
+    replica: ReplicaId,
+    keys: Vec<Key>,
+    wanted: FetchScope,
+) -> Option<(u64, Vec<PeerRecord>)> {
+    let bytes_max = 2 * context.config.batch_bytes_max.max(context.config.transfer_chunk_bytes_max);
+    let timeout = Duration::from_millis(context.config.fetch_timeout_ms);
+    let requested_keys = keys.clone();
+    let serve = move |callee: Arc<NodeContext>| async move {
+        let engine = &callee.engine;
+        serve_fetch_request(&**engine, &callee.membership, requested_keys, wanted, bytes_max).await.ok()
+    };
+    let response =
+        tokio::time::timeout(timeout, call_peer(weak_world, context, replica, serve)).await.ok()??;
+    decode_fetch_response(replica, &keys, response, |key| context.engine.partition(&key)).ok()
+}
+
+/// Transfers a partition's records from a peer. Returns the writes that the transfer delivered, or `None` if
+/// it was interrupted.
+async fn transfer_partition(
+    weak_world: &WeakWorld,
+    context: &NodeContext,
+    from: ReplicaId,
+    partition: Partition,
+) -> Option<Vec<(Partition, Dot)>> {
+    let mut incoming = TransferIn::new(&*context.engine, partition);
+    let mut request = incoming.build_sketch(context.env.rng.with(|rng| rng.random())).await.ok()?;
+    let stall = Duration::from_millis(context.config.transfer_stall_ms);
+    // Each chunk is a separate RPC, so the sender's stream state is passed back and forth with the chunks.
+    let mut outgoing = None;
+    loop {
+        let chunk_bytes_max = context.config.transfer_chunk_bytes_max;
+        let sender_state = outgoing.take();
+        let symbols = request.take();
+        let serve = move |callee: Arc<NodeContext>| async move {
+            let replica: Arc<dyn Replica> = callee.engine.clone();
+            let (generation, mut transfer) = match sender_state {
+                Some((generation, transfer)) => (generation, transfer),
+                None => (callee.generation, TransferOut::new(replica, partition, chunk_bytes_max)),
+            };
+            // A stream does not survive a restart of its sender.
+            if generation != callee.generation {
+                return None;
+            }
+            if let Some(symbols) = symbols {
+                transfer.handle_request(&symbols).ok()?;
+            }
+            let chunk = transfer.next().await.ok()??;
+            Some((chunk, (generation, transfer)))
+        };
+        let response = tokio::time::timeout(stall, call_peer(weak_world, context, from, serve)).await;
+        let Ok(Some((chunk, rest))) = response else { return None };
+        outgoing = Some(rest);
+        request = incoming.requested_symbols(&chunk);
+        if let Some(delivered_writes) = incoming.merge_chunk(chunk).await.ok()? {
+            return Some(delivered_writes);
+        }
+    }
+}
+
+impl World {
+    /// Starts the partition transfer that the replication core requested, and reports its end to the core.
+    pub(super) fn start_transfer(&mut self, process: (NodeId, u64), from: ReplicaId, partition: Partition) {
+        let weak_world = self.weak_handle();
+        let Some(running) = self.running_node(process) else { return };
+        let context = running.context.clone();
+        let spawn = context.env.spawn.clone();
+        self.trace(&("transfer", process, from, partition));
+        spawn.spawn(
+            "replication.transfer",
+            Box::pin(async move {
+                let brought = transfer_partition(&weak_world, &context, from, partition).await;
+                let Some(sim) = weak_world.upgrade() else { return };
+                sim.lock().handle_replication_event(process, Event::TransferEnded { partition, brought });
+            }),
+        );
+    }
+
+    /// Starts comparing the records of `partitions` with another replica's. The replication core requests
+    /// this before it releases the partitions.
+    pub(super) fn start_record_comparison(&mut self, process: (NodeId, u64), partitions: Vec<Partition>) {
+        let weak_world = self.weak_handle();
+        let Some(running) = self.running_node(process) else { return };
+        let context = running.context.clone();
+        let spawn = context.env.spawn.clone();
+        spawn.spawn(
+            "replication.compare_records",
+            Box::pin(async move {
+                let fetch_states =
+                    |replica, keys| fetch_from(&weak_world, &context, replica, keys, FetchScope::State);
+                let engine = &*context.engine;
+                let replica = context.origin.replica;
+                let compared =
+                    compare_records(engine, &context.membership, replica, partitions, fetch_states).await;
+                let Some(sim) = weak_world.upgrade() else { return };
+                sim.lock().handle_replication_event(process, Event::RecordsCompared(compared));
+            }),
+        );
+    }
+
+    /// Spawns the task that fetches the full state of records for which the node has only fragments.
+    pub(super) fn spawn_partial_record_task(&self, context: &Arc<NodeContext>) {
+        let weak_world = self.weak_handle();
+        let spawn = context.env.spawn.clone();
+        let context = context.clone();
+        spawn.spawn("replication.partials", Box::pin(run_partial_record_task(weak_world, context)));
+    }
+
+    /// Spawns the task that lapses idle sessions.
+    pub(super) fn spawn_lapse_task(&self, context: &Arc<NodeContext>) {
+        let weak_world = self.weak_handle();
+        let spawn = context.env.spawn.clone();
+        let context = context.clone();
+        spawn.spawn("replication.lapse", Box::pin(run_lapse_task(weak_world, context)));
+    }
+
+    pub(super) fn connected_peers(&mut self, process: (NodeId, u64)) -> Vec<ReplicaId> {
+        self.running_node(process).map(|running| running.links.keys().copied().collect()).unwrap_or_default()
+    }
+}
+
+async fn run_partial_record_task(me: WeakWorld, context: Arc<NodeContext>) {
+    let mut partials = Replica::partial_keys(&*context.engine);
+    loop {
+        let keys = tokio::select! {
+            biased;
+            keys = partials.next() => keys,
+            () = tokio::time::sleep(PARTIAL_RETRY_INTERVAL) => {
+                let partitions = context.engine.config().partitions();
+                partitions.flat_map(|partition| context.engine.list_partial_keys(partition, PARTIAL_RECORDS_PER_FETCH_MAX)).collect()
+            }
+        };
+        for (partition, keys) in by_partition(&context.membership, keys) {
+            for keys in keys.chunks(PARTIAL_RECORDS_PER_FETCH_MAX) {
+                fetch_full_records(&me, &context, partition, keys.to_vec()).await;
+                if me.strong_count() == 0 {
+                    return;
+                }
+            }
+        }
+    }
+}
+
+/// Lapses idle sessions until the run ends, like the replication driver's lapse task.
+async fn run_lapse_task(me: WeakWorld, context: Arc<NodeContext>) {
+    let mut idle = Replica::idle_keys(&*context.engine);
+    let replica = context.origin.replica;
+    let timeout = Duration::from_millis(context.config.fetch_timeout_ms);
+    while me.strong_count() > 0 {
+        let keys = idle.next().await;
+        if !try_set_lapsing(&me, &context, true) {
+            continue;
+        }
+        let candidate_count = keys.len();
+        let fetch_heads = |peer, keys| fetch_from(&me, &context, peer, keys, FetchScope::Head);
+        let lapsed_count =
+            lapse_idle(&*context.engine, &context.membership, replica, keys, timeout, fetch_heads).await;
+        try_set_lapsing(&me, &context, false);
+        let Some(sim) = me.upgrade() else { return };
+        sim.lock().trace(&("lapsed", context.process_id(), candidate_count, lapsed_count));
+    }
+}
+
+/// Sets the node's `is_lapsing` flag. Returns `false` without setting it once the comparison phase has begun,
+/// because replicas must not change then.
+fn try_set_lapsing(weak_world: &WeakWorld, context: &NodeContext, lapsing: bool) -> bool {
+    let Some(sim) = weak_world.upgrade() else { return false };
+    let mut world = sim.lock();
+    if world.is_comparing {
+        return false;
+    }
+    if let Some(running) = world.running_node(context.process_id()) {
+        running.is_lapsing = lapsing;
+    }
+    true
+}
+
+/// Fetches the full states of `keys` from the connected replicas, like the replication driver's `complete`.
+/// Returns the keys that are still missing and the replicas that responded.
+async fn fetch_full_records(
+    weak_world: &WeakWorld,
+    context: &NodeContext,
+    partition: Partition,
+    keys: Vec<Key>,
+) -> (Vec<Key>, Vec<ReplicaId>) {
+    let connected =
+        weak_world.upgrade().map(|sim| sim.lock().connected_peers(context.process_id())).unwrap_or_default();
+    let mut replicas = nearest_first(&context.membership(), context.origin.replica, partition);
+    replicas.retain(|replica| connected.contains(replica));
+    let fetch_states = |replica, keys| fetch_from(weak_world, context, replica, keys, FetchScope::State);
+    complete_partial_records(&*context.engine, partition, keys, replicas, fetch_states).await
+}
+
+impl World {
+    /// Reports to the membership that the node has all the data for a layout version. Does nothing if a
+    /// report is already in flight.
+    pub(super) fn report_synced(
+        &mut self,
+        process: (NodeId, u64),
+        layout_version: u64,
+        partitions: Vec<Partition>,
+    ) {
+        let weak_world = self.weak_handle();
+        let Some(running) = self.running_node(process) else { return };
+        if std::mem::replace(&mut running.is_reporting_sync, true) {
+            return;
+        }
+        let context = running.context.clone();
+        let spawn = context.env.spawn.clone();
+        spawn.spawn(
+            "replication.sync",
+            Box::pin(async move {
+                let reported = try_report_synced(&weak_world, &context, layout_version, &partitions).await;
+                let Some(sim) = weak_world.upgrade() else { return };
+                let mut world = sim.lock();
+                world.trace(&("synced", process, layout_version, reported.is_some()));
+                if let Some(running) = world.running_node(process) {
+                    running.is_reporting_sync = false;
+                }
+            }),
+        );
+    }
+}
+
+/// Completes all partial records, persists them, and proposes `Change::Synced`. Returns `None` if any step
+/// fails.
+async fn try_report_synced(
+    weak_world: &WeakWorld,
+    context: &NodeContext,
+    layout_version: u64,
+    partitions: &[Partition],
+) -> Option<()> {
+    let replica = context.origin.replica;
+    for partition in partitions {
+        let complete = |keys| fetch_full_records(weak_world, context, *partition, keys);
+        complete_partition_records(&*context.engine, &context.membership(), replica, *partition, complete)
+            .await
+            .ok()?;
+    }
+    Replica::persist(&*context.engine).await.ok()?;
+    let change = Change::Synced { replica, layout_version };
+    let outcome = weak_world.upgrade()?.lock().propose(Some(context.node), change);
+    outcome.await.ok().map(drop)
+}

@@ -1,0 +1,334 @@
+//! Node startup: opens the disk, loads the identity, joins the cluster, and starts the engine and the links.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use sojourn_node::engine::{Engine, EngineConfig};
+use sojourn_node::env::Environment;
+use sojourn_node::membership::{
+    Change, ChangeOutcome, ClusterState, Disk, DiskIdentity, Membership, Refusal,
+};
+use sojourn_node::replication::core::{Core, Topology};
+use sojourn_node::replication::{Acks, Replica, ReplicationConfig};
+use sojourn_node::security::PeerIdentity;
+use sojourn_node::session::{Origin, ReplicaId};
+use sojourn_node::store::keys::{ClusterId, MetaValue, NodeName, StoreId, StoreKey};
+use sojourn_node::store::{Batch, EncryptedStore, Store, Tree};
+
+use tokio::sync::watch;
+
+use super::layout;
+use super::node::{CLUSTER_ID, Machine, NodeContext, RunningNode};
+use super::world::World;
+use crate::plan::{ClusterShape, NodeId, Plan, SessionId};
+use crate::record::NodeState;
+
+/// The encryption key of all simulated disks.
+const DISK_KEY: [u8; 32] = [7; 32];
+
+/// The delay before a node retries a join proposal that timed out.
+const JOIN_RETRY_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The reason why a node failed to start.
+enum StartFailure {
+    /// The node's own startup checks failed, or the cluster rejected it.
+    Rejected,
+    Removed,
+}
+
+impl World {
+    /// Starts a node asynchronously, unless it is already running or is permanently gone.
+    pub(super) fn start_node(&mut self, node: NodeId) {
+        let Some(machine) = self.machine(node) else { return };
+        if machine.running.is_some() || machine.is_retired {
+            return;
+        }
+        let Some(env) = self.start_generation(node) else { return };
+        let weak_world = self.weak_handle();
+        let plan = self.plan.clone();
+        let Some(machine) = self.machine(node) else { return };
+        let tasks = machine.tasks.clone();
+        let generation = machine.generation;
+        tasks.spawn_task(Box::pin(async move {
+            if let Err(failure) = boot_node(&weak_world, &plan, (node, generation), env).await
+                && let Some(sim) = weak_world.upgrade()
+            {
+                let state = match failure {
+                    StartFailure::Rejected => NodeState::Exited,
+                    StartFailure::Removed => NodeState::Removed,
+                };
+                let mut world = sim.lock();
+                if world.machine(node).is_some_and(|machine| machine.generation == generation) {
+                    world.exit_process(node, state);
+                }
+            }
+        }));
+    }
+
+    /// Bootstraps the cluster: writes each initial node's identity to its disk, and commits the node as an
+    /// active member.
+    pub(super) fn bootstrap_cluster(&mut self) -> Result<(), sojourn_node::store::StoreError> {
+        let nodes: Vec<NodeId> = self.nodes.iter().map(|machine| machine.id).collect();
+        for node in nodes {
+            let Some(machine) = self.machine(node) else { continue };
+            let store_id = store_id_for(machine.id);
+            let replica = ReplicaId(machine.id.0 + 1);
+            let mut batch = Batch::default();
+            put_meta(&mut batch, &StoreId(store_id));
+            put_meta(&mut batch, &ClusterId(CLUSTER_ID.into()));
+            put_meta(&mut batch, &NodeName(machine.name.clone()));
+            put_meta(&mut batch, &replica);
+            let store = machine.disk.open();
+            store.apply(batch)?;
+            store.sync()?;
+            let candidate = join_candidate(machine, store_id);
+            self.raft.add_initial_node(&self.plan.shape, candidate);
+        }
+        self.raft.finish_initial_rebalancing();
+        let state = self.raft.committed_state();
+        for machine in &mut self.nodes {
+            machine.cluster_state = Some(state.clone());
+        }
+        Ok(())
+    }
+}
+
+fn join_candidate(machine: &Machine, store_id: [u8; 16]) -> sojourn_node::membership::JoinCandidate {
+    let local = machine.local_node();
+    sojourn_node::membership::JoinCandidate {
+        name: local.name,
+        region: local.region,
+        address: local.advertise,
+        weight: local.weight,
+        zone: local.zone,
+        store_id: store_id.iter().map(|byte| format!("{byte:02x}")).collect(),
+        keeps_weight: false,
+    }
+}
+
+fn store_id_for(node: NodeId) -> [u8; 16] {
+    let mut id = [0x5a; 16];
+    id[..2].copy_from_slice(&node.0.to_be_bytes());
+    id
+}
+
+fn put_meta<T: MetaValue>(batch: &mut Batch, value: &T) {
+    batch.put(Tree::Meta, T::KEY.encode(), value.encode());
+}
+
+/// Runs a node's startup sequence. A node without a replica ID joins the cluster first.
+async fn boot_node(
+    weak_world: &Weak<Mutex<World>>,
+    plan: &Plan,
+    process: (NodeId, u64),
+    env: Environment,
+) -> Result<(), StartFailure> {
+    let (disk, local, cluster_state) = with_world(weak_world, process, |world| {
+        let machine = world.machine(process.0)?;
+        Some((machine.disk.clone(), machine.local_node(), machine.cluster_state.clone()))
+    })?;
+    let encrypted_store = EncryptedStore::open(Arc::new(disk.open()), &DISK_KEY, &env.rng);
+    let store: Arc<dyn Store> = Arc::new(encrypted_store.map_err(|_| StartFailure::Rejected)?);
+    let disk = Disk::new(store.clone(), env.spawn.clone());
+    let mut identity =
+        DiskIdentity::load(&disk, &local, &env.rng).await.map_err(|_| StartFailure::Rejected)?;
+    let join = Change::Join(identity.candidate(&local));
+    let (replica, state) = match (identity.replica, cluster_state) {
+        (Some(replica), Some(cluster_state)) => (replica, cluster_state),
+        _ => {
+            let (replica, state) = join_cluster(weak_world, process, &join).await?;
+            identity.save_replica_id(&disk, replica).await.map_err(|_| StartFailure::Rejected)?;
+            (replica, state)
+        }
+    };
+    if layout::is_removed(&state, replica) {
+        return Err(StartFailure::Removed);
+    }
+    let engine =
+        Engine::open(store, engine_config(&plan.shape), env.clone()).map_err(|_| StartFailure::Rejected)?;
+    engine.set_replica(replica);
+    engine.start();
+    let (membership_sender, membership) = watch::channel(Arc::new(Membership::from(&*state)));
+    let context = Arc::new(NodeContext {
+        node: process.0,
+        generation: process.1,
+        origin: Origin { replica, incarnation: engine.origin().incarnation },
+        engine,
+        env,
+        acks: Acks::default(),
+        membership,
+        config: Arc::new(replication_config(&plan.shape)),
+        identity: PeerIdentity::Node { name: local.name, region: local.region },
+    });
+    with_world(weak_world, process, |world| {
+        world.finish_startup(context.clone(), membership_sender, &state);
+        Some(())
+    })?;
+    announce_address(weak_world, process, &join).await
+}
+
+/// Proposes the join until the cluster accepts or rejects it. Returns the new replica ID and the cluster
+/// state.
+async fn join_cluster(
+    weak_world: &Weak<Mutex<World>>,
+    process: (NodeId, u64),
+    join: &Change,
+) -> Result<(ReplicaId, Arc<ClusterState>), StartFailure> {
+    loop {
+        let proposed =
+            with_world(weak_world, process, |world| Some(world.propose(Some(process.0), join.clone())))?;
+        match proposed.await {
+            Ok(ChangeOutcome::Joined { replica }) => {
+                let state = with_world(weak_world, process, |world| Some(world.raft.committed_state()))?;
+                return Ok((replica, state));
+            }
+            Ok(_) => return Err(StartFailure::Rejected),
+            Err(_) => tokio::time::sleep(JOIN_RETRY_INTERVAL).await,
+        }
+    }
+}
+
+/// Announces the node's address to the cluster, and retries until the proposal is committed. Fails if the
+/// node was removed or is rejected.
+async fn announce_address(
+    weak_world: &Weak<Mutex<World>>,
+    process: (NodeId, u64),
+    join: &Change,
+) -> Result<(), StartFailure> {
+    loop {
+        let proposed =
+            with_world(weak_world, process, |world| Some(world.propose(Some(process.0), join.clone())))?;
+        match proposed.await {
+            Ok(ChangeOutcome::Refused(Refusal::Removed { .. })) => return Err(StartFailure::Removed),
+            Ok(ChangeOutcome::Refused(_)) => return Err(StartFailure::Rejected),
+            Ok(_) => return Ok(()),
+            Err(_) => tokio::time::sleep(JOIN_RETRY_INTERVAL).await,
+        }
+    }
+}
+
+/// Runs `action` on the locked world. Fails if the run has ended, the node's generation has changed, or
+/// `action` returns `None`.
+fn with_world<T>(
+    weak_world: &Weak<Mutex<World>>,
+    (node, generation): (NodeId, u64),
+    action: impl FnOnce(&mut World) -> Option<T>,
+) -> Result<T, StartFailure> {
+    let sim = weak_world.upgrade().ok_or(StartFailure::Rejected)?;
+    let mut world = sim.lock();
+    world.machine(node).filter(|machine| machine.generation == generation).ok_or(StartFailure::Rejected)?;
+    action(&mut world).ok_or(StartFailure::Rejected)
+}
+
+fn engine_config(shape: &ClusterShape) -> EngineConfig {
+    EngineConfig {
+        partition_count: shape.partition_count,
+        cache_bytes_max: shape.cache_bytes_max,
+        checkpoint_interval_ms: shape.checkpoint_interval_ms,
+        sync_interval_ms: shape.sync_interval_ms,
+        block_bytes_max: shape.block_bytes_max,
+        log_disk_bytes_max: shape.log_disk_bytes_max,
+        sweep_interval_ms: shape.sweep_interval_ms,
+        removal_margin_ms: shape.removal_margin_ms,
+        clock_offset_max_ms: shape.clock_offset_ms_max,
+        // With the default threshold, no simulated session would be large enough to be stored with deltas.
+        base_bytes_min: 128,
+        delta_percent_max: 100,
+        verify_excerpts: true,
+        ..EngineConfig::default()
+    }
+}
+
+pub(super) fn replication_config(shape: &ClusterShape) -> ReplicationConfig {
+    let default = ReplicationConfig::default();
+    let buffer_bytes_max = shape.buffer_bytes_max;
+    ReplicationConfig {
+        buffer_bytes_max,
+        backlog_bytes_max: default.backlog_bytes_max.min(buffer_bytes_max / 2),
+        transfer_chunk_bytes_max: shape.transfer_chunk_bytes_max.unwrap_or(default.transfer_chunk_bytes_max),
+        in_flight_bytes_max: default.in_flight_bytes_max.min(buffer_bytes_max / 2),
+        batch_bytes_max: default.batch_bytes_max.min(buffer_bytes_max / 4).max(64 << 10),
+        // Send half as many heartbeats, which would otherwise dominate the run. The time to detect a dead
+        // link stays at the default.
+        heartbeat_ms: 2 * default.heartbeat_ms,
+        heartbeat_misses_max: default.heartbeat_misses_max / 2,
+        release_after_ms: shape.release_after_ms(),
+        ..default
+    }
+}
+
+impl World {
+    /// Assembles the running node from its parts, and starts its replication core, background tasks and
+    /// dialers.
+    fn finish_startup(
+        &mut self,
+        context: Arc<NodeContext>,
+        membership_sender: watch::Sender<Arc<Membership>>,
+        state: &Arc<ClusterState>,
+    ) {
+        let process = context.process_id();
+        let bounds = Replica::clock_bounds(&*context.engine);
+        let topology = Topology::new(context.origin, &context.membership());
+        let replication_core =
+            Core::new((*context.config).clone(), topology, bounds, context.env.clock.now());
+        Replica::set_clock(&*context.engine, replication_core.clock_verdict());
+        context.engine.set_current_until(replication_core.serving_deadline());
+        let rng = context.env.rng.fork("replication.core");
+        let links = BTreeMap::new();
+        let dial_backoff_ms = BTreeMap::new();
+        let context = context.clone();
+        let links_opened = 0;
+        let is_reporting_sync = false;
+        let is_lapsing = false;
+        let buffered_bytes_max = 0;
+        let coordinator = self.build_coordinator(&context);
+        let running = RunningNode {
+            context: context.clone(),
+            coordinator,
+            replication_core,
+            membership_sender,
+            is_reporting_sync,
+            is_lapsing,
+            rng,
+            links,
+            links_opened,
+            buffered_bytes_max,
+            accepted_peers: BTreeSet::new(),
+            dial_backoff_ms,
+        };
+        let Some(machine) = self.machine(process.0) else { return };
+        machine.running = Some(running);
+        if machine.cluster_state.as_ref().is_none_or(|known| known.epoch < state.epoch) {
+            machine.cluster_state = Some(state.clone());
+        }
+        self.trace(&("start", process, context.origin));
+        self.update_readiness(process.0);
+        self.spawn_commit_listener(&context);
+        self.spawn_partial_record_task(&context);
+        self.spawn_lapse_task(&context);
+        self.schedule_core_tick(process);
+        self.dial_new_members(process);
+        // Probe before any peer has sent data, to observe exactly what the node recovered from its own disk.
+        for session in 0..self.plan.shape.sessions {
+            self.probe_session(process.0, SessionId(session));
+        }
+    }
+
+    fn spawn_commit_listener(&self, context: &Arc<NodeContext>) {
+        let weak_world = self.weak_handle();
+        let process = context.process_id();
+        let mut commits = Replica::commits(&*context.engine);
+        context.env.spawn.spawn(
+            "replication.push",
+            Box::pin(async move {
+                loop {
+                    let new = commits.next().await;
+                    let Some(sim) = weak_world.upgrade() else { return };
+                    sim.lock().handle_local_commits(process, new);
+                }
+            }),
+        );
+    }
+}

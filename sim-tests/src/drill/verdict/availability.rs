@@ -1,0 +1,94 @@
+//! Counts the results of requests by region, separately for periods with and without a fault.
+
+use std::collections::BTreeMap;
+
+use super::requests::CompletedRequest;
+use crate::drill::is_probe_client;
+use crate::plan::Plan;
+use crate::prose::{ClusterNames, pluralize as counted};
+use crate::record::{Rejection, RequestResult};
+
+/// Request counts by result, and the highest latency.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct RequestStats {
+    /// The number of requests that got a definitive response: a success, or a rejection because of the
+    /// session's state, such as not found, revoked or rotated.
+    pub served: u64,
+    /// The number of requests that the cluster could not serve, and that are known to have changed nothing.
+    pub rejected: u64,
+    /// The number of requests whose result is unknown, or that were applied with too few confirmations.
+    pub unknown_or_partial: u64,
+    /// The highest latency of a served request, in milliseconds.
+    pub latency_ms_max: u64,
+}
+
+impl RequestStats {
+    fn record(&mut self, result: &RequestResult, latency_ms: u64) {
+        match result {
+            RequestResult::Acknowledged { .. }
+            | RequestResult::Read { .. }
+            | RequestResult::Rejected(
+                Rejection::NotFound
+                | Rejection::Revoked
+                | Rejection::Rotated
+                | Rejection::AlreadyRotated
+                | Rejection::AlreadyExists,
+            ) => {
+                self.served += 1;
+                self.latency_ms_max = self.latency_ms_max.max(latency_ms);
+            }
+            RequestResult::Rejected(_) => self.rejected += 1,
+            RequestResult::PartialSuccess { .. } | RequestResult::Unknown => self.unknown_or_partial += 1,
+        }
+    }
+
+    fn total(&self) -> u64 {
+        self.served + self.rejected + self.unknown_or_partial
+    }
+}
+
+/// Adds a run's requests to the statistics of their regions. Logout probes are not counted.
+pub(super) fn count_by_region(
+    plan: &Plan,
+    requests: &[CompletedRequest<'_>],
+    stats_by_region: &mut BTreeMap<usize, (RequestStats, RequestStats)>,
+) {
+    for request in requests.iter().filter(|request| !is_probe_client(&plan.shape, request.planned.client)) {
+        let (healthy, faulty) =
+            stats_by_region.entry(plan.shape.region_of_client(request.planned.client)).or_default();
+        let stats = if request.during_fault { faulty } else { healthy };
+        stats.record(request.result, request.completed_us.saturating_sub(request.sent_us) / 1_000);
+    }
+}
+
+/// Formats the statistics as two lines per region: one for requests during a fault, and one for the rest.
+pub(super) fn format_table(
+    stats_by_region: &BTreeMap<usize, (RequestStats, RequestStats)>,
+    names: &ClusterNames,
+) -> Vec<String> {
+    if stats_by_region.is_empty() {
+        return vec!["No request was sent.".to_owned()];
+    }
+    let mut lines = vec!["Users' requests by region:".to_owned()];
+    for (region, (healthy, faulty)) in stats_by_region {
+        let region = names.region_name(*region);
+        lines.push(format!("  {region:<8} during a fault: {}", format_stats(faulty)));
+        lines.push(format!("  {:<8} with no fault:  {}", "", format_stats(healthy)));
+    }
+    lines
+}
+
+fn format_stats(stats: &RequestStats) -> String {
+    if stats.total() == 0 {
+        return "no requests".to_owned();
+    }
+    let served_percent = stats.served as f64 * 100.0 / stats.total() as f64;
+    format!(
+        "{}: {} served ({served_percent:.1}%, slowest {} ms), {} rejected, {} with an unknown or partial result",
+        counted(stats.total(), "request"),
+        stats.served,
+        stats.latency_ms_max,
+        stats.rejected,
+        stats.unknown_or_partial
+    )
+}

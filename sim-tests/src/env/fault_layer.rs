@@ -1,0 +1,266 @@
+//! Injects network faults between hosts, in a layer below TLS and above turmoil.
+//!
+//! turmoil can drop the messages between two hosts. This module adds what turmoil cannot do: holding back
+//! messages in only one direction, resetting the connections between two hosts, and turning packet loss into
+//! a retransmission delay.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::Waker;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use sojourn_node::env::{Rng, SeedableRng, StdRng};
+use tokio::sync::watch;
+
+use crate::record::SharedRecorder;
+
+/// Identifies a host by the order in which it was added to the simulation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(crate) struct HostId(pub(crate) u16);
+
+/// The effect of a fault on the messages from one host to another.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum LinkEffect {
+    /// Messages are dropped. turmoil implements this effect.
+    Drop,
+    /// Messages are held back until the fault ends.
+    Hold,
+    /// Messages have extra latency. turmoil implements this effect.
+    Delay,
+}
+
+/// One direction between two hosts, as `(sender, receiver)`.
+pub(crate) type DirectedLink = (HostId, HostId);
+
+/// The initial retransmission timeout. RFC 6298 specifies one second, but Linux uses this value.
+const RETRANSMIT_TIMEOUT: Duration = Duration::from_millis(200);
+
+/// Tracks the network faults and connections between all hosts. Clones share the same state.
+#[derive(Clone)]
+pub(crate) struct NetworkFaultLayer {
+    recorder: SharedRecorder,
+    state: Arc<Mutex<FaultLayerState>>,
+    fault_ended: Arc<watch::Sender<()>>,
+}
+
+struct FaultLayerState {
+    hosts: BTreeMap<IpAddr, HostId>,
+    /// The effects on each link, by fault index.
+    effects: BTreeMap<DirectedLink, BTreeMap<usize, LinkEffect>>,
+    /// The active packet loss fault: its index, and its loss rate in parts per thousand.
+    packet_loss: Option<(usize, u16)>,
+    observed_faults: BTreeSet<usize>,
+    connections: BTreeMap<u64, Arc<ConnectionEnd>>,
+    connections_opened: u64,
+    rng: StdRng,
+    /// The new port of each host that has moved, by host name.
+    moved_ports: BTreeMap<String, u16>,
+}
+
+/// One host's end of a TCP connection.
+pub(super) struct ConnectionEnd {
+    id: u64,
+    pub(super) local_host: HostId,
+    pub(super) peer_host: HostId,
+    is_reset: AtomicBool,
+    wakers: Mutex<Vec<Waker>>,
+}
+
+impl NetworkFaultLayer {
+    pub(crate) fn new(recorder: SharedRecorder, seed: u64) -> Self {
+        let state = FaultLayerState {
+            hosts: BTreeMap::new(),
+            effects: BTreeMap::new(),
+            packet_loss: None,
+            observed_faults: BTreeSet::new(),
+            connections: BTreeMap::new(),
+            connections_opened: 0,
+            rng: StdRng::seed_from_u64(seed),
+            moved_ports: BTreeMap::new(),
+        };
+        Self { recorder, state: Arc::new(Mutex::new(state)), fault_ended: Arc::new(watch::Sender::new(())) }
+    }
+
+    pub(crate) fn add_host(&self, address: IpAddr) -> HostId {
+        let mut state = self.state.lock();
+        let id = HostId(u16::try_from(state.hosts.len()).unwrap_or(u16::MAX));
+        state.hosts.insert(address, id);
+        id
+    }
+
+    /// Makes a host listen on another port from its next start.
+    pub(crate) fn move_host(&self, name: &str, port: u16) {
+        self.state.lock().moved_ports.insert(name.to_owned(), port);
+    }
+
+    /// Returns the current address of `host:port`, which differs if the host has moved.
+    pub(crate) fn resolve_address(&self, authority: &str) -> String {
+        let moved = authority.rsplit_once(':').and_then(|(host, _)| {
+            let port = self.state.lock().moved_ports.get(host).copied()?;
+            Some(format!("{host}:{port}"))
+        });
+        moved.unwrap_or_else(|| authority.to_owned())
+    }
+
+    /// Applies `effect` to `links` until the fault with index `fault` is cleared.
+    pub(crate) fn add_effect(&self, fault: usize, links: &[DirectedLink], effect: LinkEffect) {
+        let mut state = self.state.lock();
+        for link in links {
+            state.effects.entry(*link).or_default().insert(fault, effect);
+        }
+    }
+
+    /// Removes all effects of a fault, and wakes the tasks that it blocked.
+    pub(crate) fn clear_fault(&self, fault: usize) {
+        {
+            let mut state = self.state.lock();
+            state.effects.retain(|_, effects| {
+                effects.remove(&fault);
+                !effects.is_empty()
+            });
+            state.packet_loss = state.packet_loss.filter(|(index, _)| *index != fault);
+        }
+        self.wake_all();
+    }
+
+    /// Starts packet loss on all links, at a rate of `permille` per thousand messages.
+    pub(crate) fn set_packet_loss(&self, fault: usize, permille: u16) {
+        self.state.lock().packet_loss = Some((fault, permille));
+    }
+
+    /// Returns the links that currently drop all messages.
+    pub(crate) fn dropping_links(&self) -> BTreeSet<DirectedLink> {
+        let state = self.state.lock();
+        let drops = |effects: &BTreeMap<usize, LinkEffect>| {
+            effects.values().any(|effect| *effect == LinkEffect::Drop)
+        };
+        state.effects.iter().filter(|(_, effects)| drops(effects)).map(|(link, _)| *link).collect()
+    }
+
+    /// Returns whether any fault affects messages to or from `host`.
+    pub(crate) fn is_affected(&self, host: HostId) -> bool {
+        let state = self.state.lock();
+        state.packet_loss.is_some() || state.effects.keys().any(|(from, to)| *from == host || *to == host)
+    }
+
+    /// Resets all connections between two hosts. Returns whether there were any.
+    pub(crate) fn reset_connections(&self, a: HostId, b: HostId) -> bool {
+        let connections: Vec<_> = self.state.lock().connections.values().cloned().collect();
+        let between = |connection: &&Arc<ConnectionEnd>| {
+            [(a, b), (b, a)].contains(&(connection.local_host, connection.peer_host))
+        };
+        let hit: Vec<_> = connections.iter().filter(between).collect();
+        hit.iter().for_each(|connection| {
+            connection.is_reset.store(true, Ordering::Relaxed);
+            connection.wake();
+        });
+        !hit.is_empty()
+    }
+
+    /// Returns the faults that have affected a message since the previous call.
+    pub(crate) fn take_observed_faults(&self) -> BTreeSet<usize> {
+        std::mem::take(&mut self.state.lock().observed_faults)
+    }
+
+    pub(super) fn register_connection(&self, local: SocketAddr, peer: SocketAddr) -> Arc<ConnectionEnd> {
+        let mut state = self.state.lock();
+        let host = |address: SocketAddr| state.hosts.get(&address.ip()).copied().unwrap_or(HostId(u16::MAX));
+        let local_host = host(local);
+        let peer_host = host(peer);
+        state.connections_opened += 1;
+        let id = state.connections_opened;
+        let connection = ConnectionEnd {
+            id,
+            local_host,
+            peer_host,
+            is_reset: AtomicBool::new(false),
+            wakers: Mutex::default(),
+        };
+        let connection = Arc::new(connection);
+        state.connections.insert(id, connection.clone());
+        drop(state);
+        self.recorder.trace(&("open", local_host, peer_host, id));
+        connection
+    }
+
+    pub(super) fn unregister_connection(&self, connection: &ConnectionEnd) {
+        self.state.lock().connections.remove(&connection.id);
+    }
+
+    /// Waits until no fault holds back messages between two hosts, as a TCP handshake would.
+    pub(super) async fn wait_until_unblocked(&self, local: IpAddr, peer: IpAddr) {
+        let mut changes = self.fault_ended.subscribe();
+        let link = {
+            let state = self.state.lock();
+            let host = |address| state.hosts.get(&address).copied().unwrap_or(HostId(u16::MAX));
+            (host(local), host(peer))
+        };
+        loop {
+            self.mark_faults_observed(link);
+            let is_blocked = self.is_blocked(link) || self.is_blocked((link.1, link.0));
+            if !is_blocked || changes.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
+    pub(super) fn on_write(&self, connection: &ConnectionEnd, bytes: usize) {
+        self.recorder.trace(&("write", connection.id, bytes));
+        self.mark_faults_observed((connection.local_host, connection.peer_host));
+    }
+
+    /// Traces a read of `bytes` bytes. Returns a retransmission delay if packet loss hits the data.
+    pub(super) fn on_read(&self, connection: &ConnectionEnd, bytes: usize) -> Option<Duration> {
+        self.recorder.trace(&("read", connection.id, bytes));
+        let mut state = self.state.lock();
+        let (fault, permille) = state.packet_loss?;
+        if state.rng.random_range(0..1_000) >= permille {
+            return None;
+        }
+        state.observed_faults.insert(fault);
+        Some(RETRANSMIT_TIMEOUT)
+    }
+
+    pub(super) fn is_blocked(&self, link: DirectedLink) -> bool {
+        let state = self.state.lock();
+        state
+            .effects
+            .get(&link)
+            .is_some_and(|effects| effects.values().any(|effect| *effect == LinkEffect::Hold))
+    }
+
+    /// Marks all faults on `link` as observed, because a message is using it.
+    fn mark_faults_observed(&self, link: DirectedLink) {
+        let mut state = self.state.lock();
+        let faults: Vec<usize> =
+            state.effects.get(&link).map(|effects| effects.keys().copied().collect()).unwrap_or_default();
+        state.observed_faults.extend(faults);
+    }
+
+    fn wake_all(&self) {
+        let connections: Vec<_> = self.state.lock().connections.values().cloned().collect();
+        connections.iter().for_each(|connection| connection.wake());
+        self.fault_ended.send_replace(());
+    }
+}
+
+impl ConnectionEnd {
+    pub(super) fn is_reset(&self) -> bool {
+        self.is_reset.load(Ordering::Relaxed)
+    }
+
+    /// Registers `task` to be woken when the connection is reset or a fault ends.
+    pub(super) fn register_waker(&self, task: &Waker) {
+        let mut wakers = self.wakers.lock();
+        if !wakers.iter().any(|registered| registered.will_wake(task)) {
+            wakers.push(task.clone());
+        }
+    }
+
+    fn wake(&self) {
+        self.wakers.lock().drain(..).for_each(Waker::wake);
+    }
+}

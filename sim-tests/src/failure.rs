@@ -1,0 +1,82 @@
+//! Describes why a simulated run failed.
+
+use crate::plan::Plan;
+use crate::prose::{ClusterNames, substitute_node_names};
+use crate::record::RunOutcome;
+use crate::run::RunError;
+
+/// The reason that a run failed: an invariant violation or a panic.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RunFailure {
+    /// The ID of the violated invariant, such as `I6`, or `panic` if the run did not finish.
+    pub invariant: String,
+    /// A one-line description of the observed and the expected behavior.
+    pub detail: String,
+}
+
+impl RunFailure {
+    /// Returns the failure in a run's result, or `None` if the run passed.
+    #[must_use]
+    pub fn from_result(plan: &Plan, outcome: &Result<RunOutcome, RunError>) -> Option<Self> {
+        match outcome {
+            Ok(outcome) => Self::from_outcome(plan, outcome),
+            Err(error) => Some(error.into()),
+        }
+    }
+
+    /// Returns the invariant violation of a finished run, with node numbers replaced by node names. Returns
+    /// `None` if the run passed.
+    #[must_use]
+    pub fn from_outcome(plan: &Plan, outcome: &RunOutcome) -> Option<Self> {
+        let violation = outcome.violation.as_ref()?;
+        let detail = substitute_node_names(&violation.to_string(), &ClusterNames::new(&plan.shape));
+        Some(Self { invariant: violation.invariant.to_owned(), detail: join_lines(&detail) })
+    }
+}
+
+/// Does not replace node numbers with names, because the numbers in a panic message are not the plan's node
+/// IDs.
+impl From<&RunError> for RunFailure {
+    fn from(error: &RunError) -> Self {
+        Self { invariant: "panic".to_owned(), detail: join_lines(&error.to_string()) }
+    }
+}
+
+fn join_lines(text: &str) -> String {
+    text.replace('\n', " ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::plan::{Level, generate_plan};
+    use crate::record::{RequestCounts, Violation};
+
+    #[test]
+    fn substitutes_node_names_in_violations_but_not_in_panics() {
+        let plan = generate_plan(7, Level::Core);
+        let detail = "node 0 differs\nfrom node 900".to_owned();
+        let outcome = RunOutcome {
+            violation: Some(Violation { invariant: "I17", at_us: 1_500_000, detail }),
+            has_deferred_writes: false,
+            trace_hash: 0,
+            event_count: 0,
+            simulated_us: 0,
+            counts: RequestCounts::default(),
+            redis: Default::default(),
+            faults_started: 0,
+            faults: Default::default(),
+            timeline: Vec::new(),
+        };
+        let failing = RunFailure::from_result(&plan, &Ok(outcome)).unwrap();
+        let first = format!("{}-1", plan.shape.regions[0].name);
+        assert_eq!(failing.invariant, "I17");
+        assert_eq!(
+            failing.detail,
+            format!("I17 violated after 1.500 simulated seconds: {first} differs from node 900")
+        );
+        let failing = RunFailure::from_result(&plan, &Err(RunError("node 0\nis gone".into()))).unwrap();
+        assert_eq!(failing.invariant, "panic");
+        assert!(failing.detail.ends_with("node 0 is gone"), "{}", failing.detail);
+    }
+}

@@ -1,0 +1,203 @@
+//! The state through which the clients, the observer and the faults of a full-level run coordinate.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use parking_lot::Mutex;
+use sojourn_client::{CausalToken, SessionId as Secret};
+use sojourn_node::membership::Change;
+use tokio::sync::watch;
+
+use crate::known_ids::KnownIds;
+use crate::plan::{NodeId, SessionId};
+use crate::record::IdVersion;
+
+/// The current phase of a full-level run, including startup.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum RunStage {
+    /// Nodes join the cluster, and clients connect.
+    Start,
+    /// Clients send the planned requests while faults are injected.
+    Chaos {
+        /// When the chaos phase started, in microseconds.
+        started_us: u64,
+    },
+    /// All faults end, and the replicas converge.
+    Heal,
+    /// New requests must succeed in every region.
+    Liveness,
+    /// Every session is read on every node.
+    Comparison,
+}
+
+/// The step that a region's backup operator should perform next.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum BackupStep {
+    Create {
+        region: usize,
+    },
+    Restore {
+        region: usize,
+    },
+    /// No backup is in progress. The last restore imported `records` records.
+    Idle {
+        records: usize,
+    },
+}
+
+/// The latest status that the observer read from a node.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct StatusReport {
+    pub(super) received_us: u64,
+    pub(super) is_ready: bool,
+    pub(super) replica_id: u32,
+    pub(super) digests: BTreeMap<u16, u128>,
+    pub(super) records: u64,
+    /// The size of the replicated writes that the node defers because their timestamps are in the future.
+    pub(super) deferred_bytes: u64,
+    /// The number of partitions that the node is handing over, and whose replicas do not all have its data
+    /// yet.
+    pub(super) unconfirmed_partitions: u32,
+}
+
+/// What the clients know about a session that they created: its IDs and causal tokens.
+#[derive(Clone)]
+pub(super) struct KnownSession {
+    pub(super) ids: KnownIds,
+    pub(super) secrets: BTreeMap<IdVersion, Secret>,
+    pub(super) partition: u16,
+    /// The causal token that any client received most recently.
+    pub(super) newest_token: CausalToken,
+    /// The causal token that each client received most recently.
+    pub(super) client_tokens: BTreeMap<u16, CausalToken>,
+}
+
+impl KnownSession {
+    /// Starts tracking a session that was created with `id`.
+    pub(super) fn new(id: Secret, token: CausalToken) -> Self {
+        let ids = KnownIds::default();
+        let secrets = BTreeMap::from([(IdVersion::Original, id)]);
+        Self {
+            ids,
+            secrets,
+            partition: token_partition(&token),
+            newest_token: token,
+            client_tokens: BTreeMap::new(),
+        }
+    }
+
+    /// Adds the new ID that a rotation assigned to the session.
+    pub(super) fn add_rotated_id(&mut self, version: IdVersion, id: Secret) {
+        self.ids.record_issued(version);
+        self.secrets.insert(version, id);
+    }
+}
+
+/// The state that all hosts of a full-level run share outside the simulated network.
+pub(super) struct Blackboard {
+    /// The number of sessions in the plan. Sessions with higher numbers belong to the liveness phase.
+    pub(super) planned_session_count: u32,
+    pub(super) stage: watch::Sender<RunStage>,
+    /// The region that an overload fault currently targets, if any.
+    pub(super) overloaded_region: watch::Sender<Option<usize>>,
+    pub(super) backup_step: watch::Sender<BackupStep>,
+    pub(super) state: Mutex<BlackboardState>,
+}
+
+#[derive(Default)]
+pub(super) struct BlackboardState {
+    pub(super) reports: BTreeMap<NodeId, StatusReport>,
+    /// The node of each replica ID. Replica IDs are never reused.
+    pub(super) nodes_by_replica_id: BTreeMap<u32, NodeId>,
+    /// The number of active members in the latest member list that the observer read.
+    pub(super) active_member_count: usize,
+    pub(super) sessions: BTreeMap<SessionId, KnownSession>,
+    /// The sessions whose create request is in flight. This ensures that each session is created once, with
+    /// one ID.
+    pub(super) pending_creations: BTreeSet<SessionId>,
+    pub(super) clients_connected: usize,
+    pub(super) clients_done: usize,
+    /// The number of regions whose change feed client has connected.
+    pub(super) feeds_started: usize,
+    pub(super) liveness_regions_done: usize,
+    /// The Redis keys of the browser sessions that were logged out.
+    pub(super) redis_deleted_keys: Vec<String>,
+    /// The number of regions that have verified that no key in `redis_deleted_keys` came back.
+    pub(super) redis_regions_checked: usize,
+    /// The number of regions whose Redis clients have finished their tasks.
+    pub(super) redis_regions_done: usize,
+    /// The number of regions whose Redis clients have read every key for the comparison.
+    pub(super) redis_regions_compared: usize,
+    pub(super) redis_request_count: usize,
+    pub(super) redis_connection_count: usize,
+    /// The nodes that run without being members. Redis clients never connect to them.
+    pub(super) non_members: BTreeSet<NodeId>,
+    /// For each node probed in the comparison phase, the sessions that could not be read yet.
+    pub(super) unread_sessions: BTreeMap<NodeId, Vec<SessionId>>,
+    pub(super) load_success_count: u64,
+    /// The membership changes that the operator has yet to commit, in order.
+    pub(super) pending_changes: VecDeque<Change>,
+    /// The number of membership changes that the cluster has applied or rejected.
+    pub(super) changes_completed: u64,
+    pub(super) changes_requested: u64,
+    pub(super) change_rejections: Vec<String>,
+}
+
+impl BlackboardState {
+    /// Returns whether the comparison phase has read all sessions that `node` stores.
+    pub(super) fn is_comparison_complete(&self, node: NodeId) -> bool {
+        self.unread_sessions.get(&node).is_some_and(Vec::is_empty)
+    }
+}
+
+impl Blackboard {
+    pub(super) fn new(planned_session_count: u32) -> Self {
+        let stage = watch::Sender::new(RunStage::Start);
+        let overloaded_region = watch::Sender::new(None);
+        Self {
+            planned_session_count,
+            stage,
+            overloaded_region,
+            backup_step: watch::Sender::new(BackupStep::Idle { records: 0 }),
+            state: Mutex::default(),
+        }
+    }
+
+    /// Returns the plan's sessions that have been created so far.
+    pub(super) fn created_planned_sessions(&self) -> Vec<(SessionId, KnownSession)> {
+        let state = self.state.lock();
+        let planned = state.sessions.range(..SessionId(self.planned_session_count));
+        planned.map(|(id, known)| (*id, known.clone())).collect()
+    }
+
+    pub(super) fn stage(&self) -> RunStage {
+        *self.stage.borrow()
+    }
+
+    /// Waits until the stage satisfies `reached`, and returns that stage.
+    pub(super) async fn wait_for_stage(&self, reached: impl FnMut(&RunStage) -> bool) -> RunStage {
+        let mut stage = self.stage.subscribe();
+        // The wait cannot fail, because `self` owns the sender.
+        stage.wait_for(reached).await.map_or(RunStage::Comparison, |stage| *stage)
+    }
+
+    /// Queues a membership change for the operator, and returns its sequence number. The change is complete
+    /// once `changes_completed` reaches that number.
+    pub(super) fn request_change(&self, change: Change) -> u64 {
+        let mut state = self.state.lock();
+        state.pending_changes.push_back(change);
+        state.changes_requested += 1;
+        state.changes_requested
+    }
+}
+
+/// Decodes the partition of a causal token, which is the varint after the version byte.
+fn token_partition(token: &CausalToken) -> u16 {
+    let mut partition = 0;
+    for (byte, shift) in token.as_bytes().iter().skip(1).zip((0_u32..).step_by(7)) {
+        partition |= u32::from(byte & 0x7f).checked_shl(shift).unwrap_or(0);
+        if byte & 0x80 == 0 {
+            break;
+        }
+    }
+    u16::try_from(partition).unwrap_or(u16::MAX)
+}

@@ -1,0 +1,262 @@
+//! Sends one planned request through the client library.
+
+use sojourn_client::{CausalToken, Client, Consistency, Durability, Error, SessionId as Secret};
+use sojourn_proto::session::v1 as pb;
+
+use super::super::content::{NAMESPACE, changes_for_action, observed_content, proto_changes_for_action};
+use crate::plan::{self, Action, ClusterShape, PlannedOperation};
+use crate::record::{IdVersion, ObservedState};
+
+/// The result of a successful request.
+pub(super) struct RequestSuccess {
+    /// The ID of the replica that served the read or accepted the write.
+    pub(super) replica_id: u32,
+    pub(super) token: CausalToken,
+    /// The session state that a read returned, or `None` for a write.
+    pub(super) observed: Option<ObservedState>,
+    /// The new session ID after a creation or a rotation.
+    pub(super) new_id: Option<Secret>,
+}
+
+/// A planned operation, with everything needed to send it.
+pub(super) struct PlannedRequest<'a> {
+    pub(super) client: &'a Client,
+    pub(super) shape: &'a ClusterShape,
+    pub(super) operation: &'a PlannedOperation,
+    pub(super) operation_index: usize,
+    /// The session ID to present, or `None` if the action needs none.
+    pub(super) id: Option<&'a Secret>,
+    /// Which of the session's IDs is presented.
+    pub(super) id_version: IdVersion,
+    pub(super) token: Option<CausalToken>,
+}
+
+/// Returns an operation's idempotency key. The key is deliberately long, because rotations reject short keys.
+pub(super) fn idempotency_key_for(operation_index: usize) -> String {
+    format!("operation number {operation_index}")
+}
+
+impl PlannedRequest<'_> {
+    pub(super) async fn send(&self) -> Result<RequestSuccess, Error> {
+        match (self.operation.action, self.id) {
+            (Action::Create, _) => self.create().await,
+            (Action::LogOutEverywhere { principal }, _) => self.log_out_everywhere(principal).await,
+            (Action::EndNamespace, _) => self.end_namespace().await,
+            (Action::Read, Some(id)) => self.read(id).await,
+            (Action::Touch, Some(id)) => self.touch(id).await,
+            (Action::Rotate { grace_ms }, Some(id)) => self.rotate(id, grace_ms).await,
+            (Action::Revoke, Some(id)) => self.revoke(id).await,
+            (_, Some(id)) => self.update(id).await,
+            (_, None) => Err(Error::NotFound),
+        }
+    }
+
+    async fn create(&self) -> Result<RequestSuccess, Error> {
+        let initial_changes =
+            changes_for_action(self.operation.action, self.operation_index).unwrap_or_default();
+        let call = self
+            .client
+            .create(NAMESPACE)
+            .changes(initial_changes)
+            .idempotency_key(idempotency_key_for(self.operation_index));
+        let call = call.idle_timeout_ms(self.shape.idle_timeout_ms);
+        let call = call.absolute_timeout_ms(self.shape.absolute_timeout_ms);
+        let created = with_write_options(call, self).await?;
+        Ok(RequestSuccess {
+            replica_id: created.replica_id,
+            token: created.token,
+            observed: None,
+            new_id: Some(created.id),
+        })
+    }
+
+    async fn read(&self, id: &Secret) -> Result<RequestSuccess, Error> {
+        let call = self.client.get(NAMESPACE, id).timeout_ms(self.timeout_ms());
+        let call = call.consistency(match self.operation.consistency {
+            plan::Consistency::LocalOne => Consistency::LocalOne,
+            plan::Consistency::LocalQuorum => Consistency::LocalQuorum,
+            plan::Consistency::EachQuorum | plan::Consistency::All => Consistency::All,
+        });
+        let call = match &self.token {
+            Some(token) => call.after(token),
+            None => call,
+        };
+        let read = call.await?;
+        let id = Some(self.id_version).filter(|_| !read.id_replaced);
+        let observed = Some(ObservedState::Live(observed_content(&read.session, id)));
+        Ok(RequestSuccess { replica_id: read.replica_id, token: read.token, observed, new_id: None })
+    }
+
+    async fn touch(&self, id: &Secret) -> Result<RequestSuccess, Error> {
+        let touched = with_write_options(
+            self.client.touch(NAMESPACE, id).idempotency_key(idempotency_key_for(self.operation_index)),
+            self,
+        )
+        .await?;
+        Ok(RequestSuccess {
+            replica_id: touched.replica_id,
+            token: touched.token,
+            observed: None,
+            new_id: None,
+        })
+    }
+
+    async fn rotate(&self, id: &Secret, grace_ms: u32) -> Result<RequestSuccess, Error> {
+        let call = self
+            .client
+            .rotate(NAMESPACE, id)
+            .grace_ms(grace_ms)
+            .idempotency_key(idempotency_key_for(self.operation_index));
+        let rotated = with_write_options(call, self).await?;
+        Ok(RequestSuccess {
+            replica_id: rotated.replica_id,
+            token: rotated.token,
+            observed: None,
+            new_id: Some(rotated.id),
+        })
+    }
+
+    async fn revoke(&self, id: &Secret) -> Result<RequestSuccess, Error> {
+        let call = self
+            .client
+            .revoke(NAMESPACE, id, "logout")
+            .idempotency_key(idempotency_key_for(self.operation_index));
+        let revoked = with_write_options(call, self).await?;
+        Ok(RequestSuccess {
+            replica_id: revoked.replica_id,
+            token: revoked.token,
+            observed: None,
+            new_id: None,
+        })
+    }
+
+    async fn log_out_everywhere(&self, principal: u8) -> Result<RequestSuccess, Error> {
+        let call = self.client.end_all_sessions(NAMESPACE, &format!("p{principal}"));
+        let call = call.idempotency_key(idempotency_key_for(self.operation_index));
+        let replica = call
+            .with_levels_and_timeout(self.write_consistency(), self.durability(), self.timeout_ms())
+            .await?
+            .replica_id;
+        Ok(self.global_write_success(replica))
+    }
+
+    async fn end_namespace(&self) -> Result<RequestSuccess, Error> {
+        let call =
+            self.client.end_namespace(NAMESPACE).idempotency_key(idempotency_key_for(self.operation_index));
+        let replica = call
+            .with_levels_and_timeout(self.write_consistency(), self.durability(), self.timeout_ms())
+            .await?
+            .replica_id;
+        Ok(self.global_write_success(replica))
+    }
+
+    /// Builds the result of a write to the global partition. Its response has no token for the session's
+    /// partition, so the request's token is kept.
+    fn global_write_success(&self, replica_id: u32) -> RequestSuccess {
+        RequestSuccess {
+            replica_id,
+            token: self.token.clone().unwrap_or_default(),
+            observed: None,
+            new_id: None,
+        }
+    }
+
+    async fn update(&self, id: &Secret) -> Result<RequestSuccess, Error> {
+        let changes = changes_for_action(self.operation.action, self.operation_index).unwrap_or_default();
+        let call = self
+            .client
+            .update(NAMESPACE, id, changes)
+            .idempotency_key(idempotency_key_for(self.operation_index));
+        let updated = with_write_options(call, self).await?;
+        Ok(RequestSuccess {
+            replica_id: updated.replica_id,
+            token: updated.token,
+            observed: None,
+            new_id: None,
+        })
+    }
+
+    /// Builds a retry of this update with the same idempotency key. Returns `None` unless the action changes
+    /// an attribute, a counter or a set.
+    pub(super) fn build_retry(&self) -> Option<pb::UpdateRequest> {
+        let options = pb::WriteOptions {
+            idempotency_key: idempotency_key_for(self.operation_index).into(),
+            ..Default::default()
+        };
+        Some(pb::UpdateRequest {
+            namespace: NAMESPACE.to_owned(),
+            session_id: self.id?.reveal().to_owned(),
+            changes: Some(proto_changes_for_action(self.operation.action, self.operation_index)?),
+            options: Some(options),
+            ..Default::default()
+        })
+    }
+
+    fn timeout_ms(&self) -> u32 {
+        u32::try_from(self.operation.timeout_ms).unwrap_or(u32::MAX)
+    }
+
+    fn write_consistency(&self) -> Consistency {
+        match self.operation.consistency {
+            plan::Consistency::LocalOne => Consistency::LocalOne,
+            plan::Consistency::LocalQuorum => Consistency::LocalQuorum,
+            plan::Consistency::EachQuorum => Consistency::EachQuorum,
+            plan::Consistency::All => Consistency::All,
+        }
+    }
+
+    fn durability(&self) -> Durability {
+        match self.operation.durability {
+            plan::Durability::Buffered => Durability::Buffered,
+            plan::Durability::Synced => Durability::Synced,
+        }
+    }
+}
+
+/// Applies the planned consistency level, durability, timeout and causal token to a write.
+fn with_write_options<C: WriteBuilder>(call: C, request: &PlannedRequest<'_>) -> C {
+    let call =
+        call.with_levels_and_timeout(request.write_consistency(), request.durability(), request.timeout_ms());
+    match &request.token {
+        Some(token) => call.with_token(token),
+        None => call,
+    }
+}
+
+/// The options that all write builders of the client library support.
+trait WriteBuilder: Sized {
+    fn with_levels_and_timeout(self, level: Consistency, durability: Durability, timeout_ms: u32) -> Self;
+    fn with_token(self, token: &CausalToken) -> Self;
+}
+
+macro_rules! writes {
+    ($($call:ident),*) => {$(
+        impl WriteBuilder for sojourn_client::$call<'_> {
+            fn with_levels_and_timeout(self, level: Consistency, durability: Durability, timeout_ms: u32) -> Self {
+                self.consistency(level).durability(durability).timeout_ms(timeout_ms)
+            }
+
+            fn with_token(self, token: &CausalToken) -> Self {
+                self.after(token)
+            }
+        }
+    )*};
+}
+
+writes!(CreateCall, UpdateCall, TouchCall, RotateCall, RevokeCall, EndAllSessionsCall, EndNamespaceCall);
+
+/// Returns a token for writes that never happened. Its origin is a future incarnation of replica 1, which
+/// cannot have been retired.
+pub(super) fn forged_token(partition: u16) -> CausalToken {
+    let mut bytes = vec![1];
+    // After the version byte come five varints: the partition, the number of origins, the replica ID, the
+    // incarnation and the sequence number.
+    for mut value in [u64::from(partition), 1, 1, u32::MAX.into(), 1 << 40] {
+        while value >= 0x80 {
+            bytes.push((value & 0x7f) as u8 | 0x80);
+            value >>= 7;
+        }
+        bytes.push(value as u8);
+    }
+    CausalToken::from_bytes(bytes)
+}

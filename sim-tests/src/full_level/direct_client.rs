@@ -1,0 +1,104 @@
+//! Sends RPCs to one specific node, bypassing the client library. The RPCs authenticate with that node's own
+//! certificate.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use sojourn_node::env::{Environment, SharedRng};
+use sojourn_node::membership::{Change, ChangeOutcome};
+use sojourn_node::security::NodeTls;
+use sojourn_node::transport::{PeerChannels, PeerExpectation, PeerRoutes, TlsChannels};
+use sojourn_proto::cluster::v1::cluster_service_client::ClusterServiceClient;
+use sojourn_proto::cluster::v1::{
+    GetStatusRequest, GetStatusResponse, ListMembersRequest, ListMembersResponse,
+};
+use sojourn_proto::membership::v1::ProposeRequest;
+use sojourn_proto::membership::v1::membership_service_client::MembershipServiceClient;
+use sojourn_proto::session::v1 as pb;
+use sojourn_proto::session::v1::session_service_client::SessionServiceClient;
+use tonic::transport::Channel;
+use tonic::{Code, Response, Status};
+
+use super::certificates::CLUSTER_ID;
+use super::config::node_address;
+use super::node::SimNode;
+use crate::env::{DiskLatency, Freezer, SimNetwork, SimSpawn};
+use crate::plan::LatencyRange;
+
+/// The timeout of each RPC.
+const RPC_TIMEOUT: Duration = Duration::from_millis(1_500);
+
+/// A gRPC client for one specific node, used to observe the node, propose membership changes and retry
+/// writes.
+pub(super) struct DirectClient {
+    channels: TlsChannels,
+    address: String,
+    expected_peer: PeerExpectation,
+}
+
+impl DirectClient {
+    /// Creates a client that connects from `host` to `node`.
+    pub(super) fn new(host: &str, node: &SimNode) -> Result<Self, String> {
+        let env = Environment {
+            clock: node.clock.clone(),
+            rng: SharedRng::from_seed(node.seed),
+            network: Arc::new(SimNetwork {
+                fault_layer: node.fault_layer.clone(),
+                host: host.to_owned(),
+                follows_moves: true,
+            }),
+            spawn: Arc::new(SimSpawn {
+                freezer: Arc::new(Freezer::default()),
+                disk_latency: DiskLatency::new(LatencyRange { us_min: 0, us_max: 0 }, 0),
+            }),
+        };
+        let config = &node.config;
+        let tls = NodeTls::load(&config.tls, CLUSTER_ID, &config.node.identity(), env.clock.clone());
+        let tls = tls.map_err(|error| error.to_string())?;
+        let channels = TlsChannels::new(env, tls, config.transport.clone(), PeerRoutes::new());
+        let expected_peer =
+            PeerExpectation::Node { name: config.node.name.clone(), region: config.node.region.clone() };
+        Ok(Self { channels, address: node_address(&node.name), expected_peer })
+    }
+
+    fn channel(&self) -> Channel {
+        self.channels.channel(&self.address, self.expected_peer.clone())
+    }
+
+    pub(super) async fn get_status(&self) -> Result<GetStatusResponse, Status> {
+        let mut client = ClusterServiceClient::new(self.channel());
+        with_timeout(client.get_status(GetStatusRequest { include_digests: true })).await
+    }
+
+    pub(super) async fn list_members(&self) -> Result<ListMembersResponse, Status> {
+        with_timeout(ClusterServiceClient::new(self.channel()).list_members(ListMembersRequest {})).await
+    }
+
+    pub(super) async fn get_session(&self, namespace: &str, id: &str) -> Result<pb::GetResponse, Status> {
+        let namespace = namespace.to_owned();
+        let session_id = id.to_owned();
+        let request = pb::GetRequest { namespace, session_id, options: None };
+        with_timeout(SessionServiceClient::new(self.channel()).get(request)).await
+    }
+
+    pub(super) async fn update_session(
+        &self,
+        request: pb::UpdateRequest,
+    ) -> Result<pb::UpdateResponse, Status> {
+        with_timeout(SessionServiceClient::new(self.channel()).update(request)).await
+    }
+
+    /// Proposes a membership change. Only the Raft leader accepts the proposal.
+    pub(super) async fn propose(&self, change: &Change) -> Result<ChangeOutcome, Status> {
+        let malformed = |error: serde_json::Error| Status::internal(error.to_string());
+        let change = serde_json::to_vec(change).map_err(malformed)?.into();
+        let request = ProposeRequest { cluster_id: CLUSTER_ID.to_owned(), change };
+        let response = with_timeout(MembershipServiceClient::new(self.channel()).propose(request)).await?;
+        serde_json::from_slice(&response.outcome).map_err(malformed)
+    }
+}
+
+async fn with_timeout<T>(rpc: impl Future<Output = Result<Response<T>, Status>>) -> Result<T, Status> {
+    let timed_out = |_| Err(Status::new(Code::DeadlineExceeded, "no answer in time"));
+    tokio::time::timeout(RPC_TIMEOUT, rpc).await.unwrap_or_else(timed_out).map(Response::into_inner)
+}

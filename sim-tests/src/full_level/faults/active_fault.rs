@@ -1,0 +1,107 @@
+//! The interface of an injected fault, and the dispatch from a planned fault to its implementation.
+
+use std::sync::Arc;
+
+use super::super::node::SimNode;
+use super::super::world::World;
+use super::{address_change, disk, drain, fencing, membership, network, power, restore};
+use crate::plan::{Fault, NodeId};
+use crate::run::RunError;
+
+/// Whether a fault is still active after a tick.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum FaultProgress {
+    Active,
+    Finished,
+}
+
+/// An injected fault, which is advanced on every tick until it finishes.
+pub(super) trait ActiveFault {
+    /// Returns whether the fault has had an effect so far.
+    fn has_had_effect(&self, world: &World) -> bool;
+
+    /// Advances the fault by one tick. `ending` is true once the fault's planned duration has elapsed.
+    ///
+    /// # Errors
+    /// Returns an error if the simulation cannot continue.
+    fn tick(&mut self, world: &mut World, ending: bool) -> Result<FaultProgress, RunError>;
+}
+
+/// A fault that needs no work while it is active, and is reverted in one step.
+pub(super) struct SimpleFault<F, E> {
+    pub(super) has_had_effect: F,
+    pub(super) on_end: E,
+}
+
+impl<F: Fn(&World) -> bool, E: FnMut(&mut World)> ActiveFault for SimpleFault<F, E> {
+    fn has_had_effect(&self, world: &World) -> bool {
+        (self.has_had_effect)(world)
+    }
+
+    fn tick(&mut self, world: &mut World, ending: bool) -> Result<FaultProgress, RunError> {
+        if !ending {
+            return Ok(FaultProgress::Active);
+        }
+        (self.on_end)(world);
+        Ok(FaultProgress::Finished)
+    }
+}
+
+/// An injected fault, or `None` if the fault does not apply to the cluster's current state.
+pub(super) type MaybeActiveFault = Option<Box<dyn ActiveFault>>;
+
+/// Injects a planned fault by dispatching to the module for its kind.
+pub(super) fn inject(
+    world: &mut World,
+    fault_index: usize,
+    fault: &Fault,
+) -> Result<MaybeActiveFault, RunError> {
+    Ok(match fault {
+        Fault::RegionCut { .. }
+        | Fault::Partition { .. }
+        | Fault::OneWay { .. }
+        | Fault::Bridge { .. }
+        | Fault::Clog { .. }
+        | Fault::Loss { .. }
+        | Fault::Delay { .. }
+        | Fault::Reset { .. }
+        | Fault::Overload { .. } => network::inject(world, fault_index, fault),
+        Fault::PowerLoss { .. }
+        | Fault::RegionPowerLoss { .. }
+        | Fault::ZoneLoss { .. }
+        | Fault::Pause { .. }
+        | Fault::LongOutage { .. }
+        | Fault::ClockDrift { .. }
+        | Fault::ClockStep { .. }
+        | Fault::BootClockBack { .. }
+        | Fault::RollingRestart => power::inject(world, fault_index, fault),
+        Fault::FailedSync { .. }
+        | Fault::DiskFull { .. }
+        | Fault::DiskError { .. }
+        | Fault::SlowDisk { .. }
+        | Fault::BitFlip { .. }
+        | Fault::OldSnapshot { .. }
+        | Fault::BackupRestored { .. } => disk::inject(world, fault_index, fault),
+        Fault::RegionLost { .. }
+        | Fault::AddNode { .. }
+        | Fault::RemoveNode { .. }
+        | Fault::ReplaceNode { .. } => membership::inject(world, fault_index, fault)?,
+        Fault::DrainNode { .. } | Fault::RetireNode { .. } => drain::inject(world, fault),
+        Fault::RemovedNodeReturns { .. }
+        | Fault::WipedNode { .. }
+        | Fault::ClonedDisk { .. }
+        | Fault::WrongKey { .. } => fencing::inject(world, fault_index, fault)?,
+        Fault::Restore { region } => restore::inject(world, usize::from(*region)),
+        Fault::NodesMoved { nodes } => address_change::inject(world, nodes),
+        Fault::Duplicate { .. } | Fault::Reorder { .. } | Fault::Poison { .. } => None,
+    })
+}
+
+impl World {
+    /// Claims a node for exclusive use by one fault. Returns `None` if the node is not running or is already
+    /// claimed.
+    pub(super) fn claim_node(&mut self, id: NodeId) -> Option<Arc<SimNode>> {
+        let node = self.node(id).filter(|node| node.is_running())?;
+        self.claimed_nodes.insert(id).then_some(node)
+    }
+}

@@ -1,0 +1,50 @@
+//! A fault that stops nodes and restarts them at new addresses.
+
+use std::sync::Arc;
+
+use super::super::config::PORT;
+use super::super::node::SimNode;
+use super::super::world::World;
+use super::active_fault::{ActiveFault, FaultProgress, MaybeActiveFault};
+use crate::plan::NodeId;
+use crate::record::NodeState;
+use crate::run::RunError;
+
+pub(super) fn inject(world: &mut World, nodes: &[NodeId]) -> MaybeActiveFault {
+    let nodes: Vec<_> = nodes.iter().filter_map(|node| world.claim_node(*node)).collect();
+    nodes.iter().for_each(|node| node.request_shutdown());
+    if nodes.is_empty() { None } else { Some(Box::new(AddressChangeFault { nodes, has_moved: false })) }
+}
+
+struct AddressChangeFault {
+    nodes: Vec<Arc<SimNode>>,
+    has_moved: bool,
+}
+
+impl ActiveFault for AddressChangeFault {
+    fn has_had_effect(&self, _: &World) -> bool {
+        self.has_moved
+    }
+
+    fn tick(&mut self, world: &mut World, ending: bool) -> Result<FaultProgress, RunError> {
+        if !ending || self.nodes.iter().any(|node| node.is_running() && !self.has_moved) {
+            return Ok(FaultProgress::Active);
+        }
+        if !self.has_moved {
+            self.has_moved = true;
+            // Update all addresses before any node starts, so that each node's configuration has the new
+            // addresses of the others.
+            let port = |node: &SimNode| PORT + u16::try_from(node.start_count()).unwrap_or(u16::MAX - PORT);
+            self.nodes.iter().for_each(|node| world.fault_layer.move_host(&node.name, port(node)));
+            self.nodes.iter().for_each(|node| world.start_node(node));
+            return Ok(FaultProgress::Active);
+        }
+        if self.nodes.iter().any(|node| node.state() != NodeState::Up) {
+            return Ok(FaultProgress::Active);
+        }
+        for node in &self.nodes {
+            world.claimed_nodes.remove(&node.id);
+        }
+        Ok(FaultProgress::Finished)
+    }
+}

@@ -1,0 +1,190 @@
+//! I7: a global logout ends every session of the principal whose login had not seen the logout. A namespace
+//! logout ends every existing session.
+
+use super::Invariant;
+use crate::oracle::{Oracle, TrackedRequest};
+use crate::plan::{NodeId, SessionId};
+use crate::record::{ObservedState, RequestResult, RunEvent};
+
+/// Checks that global and namespace logouts end all sessions that preceded them.
+///
+/// The node that acknowledged a logout must not report such a session as live, unless it may have lost the
+/// logout. If the logout is durable, no replica may do so at the end of the run. This includes sessions that
+/// the acknowledging node had never seen.
+pub(crate) struct GlobalLogout;
+
+impl Invariant for GlobalLogout {
+    fn id(&self) -> &'static str {
+        "I7"
+    }
+
+    fn check(&mut self, at_us: u64, event: &RunEvent, oracle: &Oracle) -> Result<(), String> {
+        let (node, session, observed, from_us) = match event {
+            RunEvent::RequestCompleted {
+                operation,
+                is_retry,
+                result: RequestResult::Read { node, observed },
+            } => {
+                let Some(request) = oracle.request((*operation, *is_retry)) else { return Ok(()) };
+                (*node, request.planned.session, observed, request.sent_us)
+            }
+            RunEvent::SessionProbed { node, session, observed, .. } => {
+                (*node, *session, observed, oracle.probe_start_us_min(at_us))
+            }
+            _ => return Ok(()),
+        };
+        let must_know_logout = |logout: &TrackedRequest| {
+            logout.applied_at().is_some_and(|(applying_node, applied_us)| {
+                let span_us = (logout.sent_us, applied_us);
+                applying_node == node
+                    && applied_us < from_us
+                    && oracle.nodes().retains_write(node, logout.persistence(), span_us, at_us)
+            })
+        };
+        check_not_logged_out(session, node, observed, oracle, must_know_logout)
+    }
+
+    fn finish(&mut self, oracle: &Oracle) -> Result<(), String> {
+        for (session, node, _, observed, _) in oracle.final_probes() {
+            check_not_logged_out(session, node, observed, oracle, |logout| oracle.must_survive(logout))?;
+        }
+        Ok(())
+    }
+}
+
+/// Fails if a node reports a session as live although a logout ended it. `must_apply` selects the logouts
+/// that the node must have.
+fn check_not_logged_out(
+    session: SessionId,
+    node: NodeId,
+    observed: &ObservedState,
+    oracle: &Oracle,
+    must_apply: impl Fn(&TrackedRequest) -> bool,
+) -> Result<(), String> {
+    let ObservedState::Live(content) = observed else { return Ok(()) };
+    for (logout, principal) in oracle.global_logouts() {
+        let is_same_principal = content.principal.as_deref() == Some(&format!("p{principal}"));
+        if is_same_principal && oracle.all_logins_precede(session, principal, logout) && must_apply(logout) {
+            let operation = logout.id.0;
+            return Err(format!(
+                "{node} reports {session} as live, but request {operation} logged out p{principal} globally"
+            ));
+        }
+    }
+    for namespace_logout in oracle.namespace_logouts() {
+        if oracle.was_created_before(session, namespace_logout) && must_apply(namespace_logout) {
+            let operation = namespace_logout.id.0;
+            return Err(format!(
+                "{node} reports {session} as live, but request {operation} logged out its namespace"
+            ));
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::testing::{NODES, TestRun, default_op, live_with, synced_op};
+    use super::*;
+    use crate::plan::{Action, PlannedOperation};
+    use crate::record::{DiskLoss, Phase};
+
+    const LOGIN: Action = Action::Login { principal: 1 };
+    const GLOBAL_LOGOUT: Action = Action::LogOutEverywhere { principal: 1 };
+
+    fn logged_in_state() -> ObservedState {
+        live_with(|content| content.principal = Some("p1".into()))
+    }
+
+    fn run_with_login() -> TestRun<GlobalLogout> {
+        let plan = [
+            synced_op(Action::Create),
+            synced_op(LOGIN),
+            synced_op(GLOBAL_LOGOUT),
+            default_op(Action::Read),
+            synced_op(LOGIN),
+        ];
+        let mut run = TestRun::new(GlobalLogout).with_operations(&plan);
+        run.ack_write(0, NODES[0]).ack_write(1, NODES[0]);
+        run
+    }
+
+    #[test]
+    fn rejects_live_session_on_node_that_applied_global_logout() {
+        assert!(run_with_login().ack_write(2, NODES[1]).read(3, NODES[1], logged_in_state()).is_err());
+        assert_eq!(
+            run_with_login().ack_write(2, NODES[1]).read(3, NODES[0], logged_in_state()),
+            Ok(()),
+            "another one need not know yet"
+        );
+        assert_eq!(
+            run_with_login().ack_write(2, NODES[1]).read(3, NODES[1], live_with(|_| {})),
+            Ok(()),
+            "of nobody"
+        );
+        assert_eq!(
+            run_with_login().ack_write(2, NODES[1]).crash_and_restart(NODES[1], DiskLoss::All).read(
+                3,
+                NODES[1],
+                logged_in_state()
+            ),
+            Ok(())
+        );
+        assert_eq!(
+            run_with_login().ack_write(2, NODES[1]).ack_write(4, NODES[1]).read(
+                3,
+                NODES[1],
+                logged_in_state()
+            ),
+            Ok(()),
+            "a later login"
+        );
+    }
+
+    #[test]
+    fn namespace_logout_spares_sessions_created_later() {
+        let later = PlannedOperation { session: SessionId(1), ..synced_op(Action::Create) };
+        let read = PlannedOperation { session: SessionId(1), ..default_op(Action::Read) };
+        let plan = [
+            synced_op(Action::Create),
+            synced_op(Action::EndNamespace),
+            default_op(Action::Read),
+            later,
+            read,
+        ];
+        let mut run = TestRun::new(GlobalLogout).with_operations(&plan);
+        run.ack_write(0, NODES[0]).ack_write(1, NODES[1]).ack_write(3, NODES[1]);
+        assert!(run.read(2, NODES[1], live_with(|_| {})).is_err());
+        assert_eq!(run.read(2, NODES[0], live_with(|_| {})), Ok(()), "another one need not know yet");
+        assert_eq!(run.read(4, NODES[1], live_with(|_| {})), Ok(()));
+    }
+
+    #[test]
+    fn retried_logout_ends_only_logins_before_first_request() {
+        let acknowledged = RequestResult::Acknowledged { node: NODES[1] };
+        let mut run = run_with_login();
+        run.ack_write(2, NODES[1]).ack_write(4, NODES[1]).retry(2, acknowledged.clone()).unwrap();
+        assert_eq!(run.read(3, NODES[1], logged_in_state()), Ok(()), "a login between the two");
+        let mut run = self::run_with_login();
+        run.ack_write(2, NODES[1]).retry(2, acknowledged).unwrap();
+        assert!(run.read(3, NODES[1], logged_in_state()).is_err());
+    }
+
+    #[test]
+    fn durable_global_logout_must_reach_every_replica() {
+        let finish_with_state = |run: &mut TestRun<GlobalLogout>, shown| {
+            run.enter_phase(Phase::Comparison).probe(NODES[2], shown, 1).unwrap();
+            run.finish()
+        };
+        assert!(finish_with_state(run_with_login().ack_write(2, NODES[1]), logged_in_state()).is_err());
+        assert_eq!(
+            finish_with_state(run_with_login().ack_write(2, NODES[1]), ObservedState::Revoked),
+            Ok(())
+        );
+        assert_eq!(
+            finish_with_state(run_with_login().time_out(2), logged_in_state()),
+            Ok(()),
+            "it may not have been made"
+        );
+    }
+}

@@ -1,0 +1,58 @@
+//! The known causal order between writes.
+
+use std::collections::BTreeSet;
+
+use super::{Oracle, RequestId, TrackedRequest};
+
+impl Oracle {
+    /// Returns whether `later` is known to have been applied on a replica that already had `earlier`.
+    fn has_seen(&self, later: &TrackedRequest, earlier: &TrackedRequest) -> bool {
+        // A retry may be deduplicated and have no effect of its own, so it proves no more than the first
+        // request does.
+        if later.id.1 {
+            return false;
+        }
+        if later.token_writes.contains(&earlier.id) {
+            return true;
+        }
+        let (Some((node, later_us)), Some((earlier_node, earlier_us))) =
+            (later.applied_at(), earlier.applied_at())
+        else {
+            return false;
+        };
+        node == earlier_node
+            && earlier_us < later.sent_us
+            && self.nodes().retains_write(
+                node,
+                earlier.persistence(),
+                (earlier.sent_us, earlier_us),
+                later_us,
+            )
+    }
+
+    /// Returns whether `earlier` is overwritten on every replica that has all `required` writes.
+    ///
+    /// That is the case if each request of its operation that may have taken effect was seen by a required
+    /// write that matches `conflicts`.
+    pub(super) fn is_superseded(
+        &self,
+        earlier: &TrackedRequest,
+        required: &BTreeSet<RequestId>,
+        conflicts: impl Fn(&TrackedRequest) -> bool,
+    ) -> bool {
+        let operation = earlier.id.0;
+        let effects = [(operation, false), (operation, true)];
+        let mut effects =
+            effects.iter().filter_map(|id| self.request(*id)).filter(|request| request.may_have_effect());
+        let later = required.iter().filter(|id| id.0 != operation).filter_map(|id| self.request(*id));
+        let later: Vec<&TrackedRequest> = later.filter(|request| conflicts(request)).collect();
+        // The first request and its retry may have been seen by different conflicting writes.
+        effects.all(|effect| later.iter().any(|later| self.has_seen(later, effect)))
+    }
+
+    /// Returns whether `other` may have been applied after `earlier`. It may, unless it belongs to the same
+    /// operation or was applied before `earlier` was first sent.
+    pub(super) fn may_follow(&self, other: &TrackedRequest, earlier: &TrackedRequest) -> bool {
+        other.id.0 != earlier.id.0 && !other.was_applied_before(self.first_sent_us(earlier))
+    }
+}

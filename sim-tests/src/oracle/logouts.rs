@@ -1,0 +1,89 @@
+//! Determines which sessions may have been ended by a global logout, a namespace logout or a principal's
+//! session limit.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{Oracle, TrackedRequest};
+use crate::plan::{Action, SessionId};
+
+impl Oracle {
+    /// Returns the global logout requests that may have taken effect, each with its principal.
+    pub(crate) fn global_logouts(&self) -> impl Iterator<Item = (&TrackedRequest, u8)> {
+        self.requests.values().filter_map(|request| match request.planned.action {
+            Action::LogOutEverywhere { principal } if request.may_have_effect() => Some((request, principal)),
+            _ => None,
+        })
+    }
+
+    /// Returns the namespace logout requests that may have taken effect.
+    pub(crate) fn namespace_logouts(&self) -> impl Iterator<Item = &TrackedRequest> {
+        let logouts = self.requests.values().filter(|request| request.planned.action == Action::EndNamespace);
+        logouts.filter(|request| request.may_have_effect())
+    }
+
+    /// Returns whether a session may have ended without being revoked directly: by a global logout, a
+    /// namespace logout or its principal's session limit.
+    pub(crate) fn may_be_logged_out(&self, session: SessionId) -> bool {
+        self.global_logouts().any(|(_, principal)| self.logins(session, principal).next().is_some())
+            || self.may_exceed_session_limit(session)
+            || self.may_be_ended_by_namespace_logout(session)
+    }
+
+    /// Returns whether a namespace logout may have ended the session. A session that was created after the
+    /// logout's response is not affected.
+    fn may_be_ended_by_namespace_logout(&self, session: SessionId) -> bool {
+        self.namespace_logouts().any(|logout| {
+            let completed_us = logout.applied_at().map_or(u64::MAX, |(_, completed_us)| completed_us);
+            self.iter_create_requests(session).any(|creation| creation.sent_us <= completed_us)
+        })
+    }
+
+    fn iter_create_requests(&self, session: SessionId) -> impl Iterator<Item = &TrackedRequest> + Clone {
+        self.possible_writes(session).filter(|request| request.planned.action == Action::Create)
+    }
+
+    /// Returns whether the session is known to have been created before a namespace logout was first sent.
+    pub(crate) fn was_created_before(&self, session: SessionId, logout: &TrackedRequest) -> bool {
+        let first = self.request((logout.id.0, false)).unwrap_or(logout);
+        let creations = self.iter_create_requests(session);
+        creations.clone().next().is_some() && { creations }
+            .all(|creation| creation.was_applied_before(first.sent_us))
+    }
+
+    /// Returns whether a principal of this session may have logged in to more sessions than the policy
+    /// allows.
+    fn may_exceed_session_limit(&self, session: SessionId) -> bool {
+        let Some(allowed) = self.plan().shape.sessions_max else { return false };
+        let mut sessions: BTreeMap<u8, BTreeSet<SessionId>> = BTreeMap::new();
+        for request in self.requests.values().filter(|request| request.may_have_effect()) {
+            if let Action::Login { principal } = request.planned.action {
+                sessions.entry(principal).or_default().insert(request.planned.session);
+            }
+        }
+        sessions.values().any(|principal_sessions| {
+            principal_sessions.contains(&session) && principal_sessions.len() as u64 > allowed
+        })
+    }
+
+    /// Returns the principal's logins to a session that may have taken effect.
+    pub(crate) fn logins(&self, session: SessionId, principal: u8) -> impl Iterator<Item = &TrackedRequest> {
+        let login = Action::Login { principal };
+        self.possible_writes(session).filter(move |request| request.planned.action == login)
+    }
+
+    /// Returns whether all of the principal's logins to the session were applied before `logout` was first
+    /// sent. If so, none of them can have seen the logout.
+    ///
+    /// The first request counts even if `logout` is a retry, because a node that remembers the first request
+    /// does not apply the retry.
+    pub(crate) fn all_logins_precede(
+        &self,
+        session: SessionId,
+        principal: u8,
+        logout: &TrackedRequest,
+    ) -> bool {
+        let first = self.request((logout.id.0, false)).unwrap_or(logout);
+        let mut logins = self.logins(session, principal);
+        logins.all(|login| login.was_applied_before(first.sent_us))
+    }
+}

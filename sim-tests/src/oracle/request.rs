@@ -1,0 +1,78 @@
+//! The oracle's record of a single request and its result.
+
+use std::collections::BTreeSet;
+
+use super::cluster_history::Persistence;
+use crate::plan::{Durability, NodeId, PlannedOperation};
+use crate::record::{IdVersion, ObservedState, Rejection};
+
+/// Identifies a request by its operation's index in the plan, and by whether it is that operation's retry.
+pub(crate) type RequestId = (usize, bool);
+
+/// The status of a request: pending, or completed with a result.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum RequestStatus {
+    /// The request has not completed yet.
+    Pending,
+    /// This node applied the write, which met its consistency level and durability.
+    Acknowledged(NodeId),
+    /// This node applied the write, but too few replicas confirmed it in time.
+    PartialSuccess(NodeId),
+    /// This node served the read and returned this state.
+    Read(NodeId, ObservedState),
+    /// The request was rejected and had no effect.
+    Rejected(Rejection),
+    /// The request timed out, and may still take effect.
+    Unknown,
+}
+
+/// A request that a client has sent, with its timing and status.
+#[derive(Clone, Debug)]
+pub(crate) struct TrackedRequest {
+    pub(crate) id: RequestId,
+    pub(crate) planned: PlannedOperation,
+    /// The session ID that the request presented.
+    pub(crate) presented_id: IdVersion,
+    pub(crate) sent_us: u64,
+    pub(crate) completed_us: Option<u64>,
+    pub(crate) status: RequestStatus,
+    /// The writes that the request's causal token is known to cover.
+    pub(crate) token_writes: BTreeSet<RequestId>,
+}
+
+impl TrackedRequest {
+    /// Returns whether the request may have changed anything, which is true of every write that was not
+    /// rejected.
+    pub(crate) fn may_have_effect(&self) -> bool {
+        self.planned.action.is_write() && !matches!(self.status, RequestStatus::Rejected(_))
+    }
+
+    /// Returns the node that applied the write and the time of the response, if the write is known to have
+    /// been applied.
+    pub(crate) fn applied_at(&self) -> Option<(NodeId, u64)> {
+        match self.status {
+            RequestStatus::Acknowledged(node) | RequestStatus::PartialSuccess(node) => {
+                Some((node, self.completed_us?))
+            }
+            _ => None,
+        }
+    }
+
+    /// Returns the acknowledging node and the time of the response, if the write was acknowledged.
+    pub(crate) fn acknowledged_at(&self) -> Option<(NodeId, u64)> {
+        self.applied_at().filter(|_| matches!(self.status, RequestStatus::Acknowledged(_)))
+    }
+
+    /// Returns how durably the responding node is known to have stored the write.
+    pub(crate) fn persistence(&self) -> Persistence {
+        match (self.planned.durability, &self.status) {
+            (Durability::Synced, RequestStatus::Acknowledged(_)) => Persistence::Synced,
+            _ => Persistence::Logged,
+        }
+    }
+
+    /// Returns whether the write is known to have been applied before `at_us`.
+    pub(crate) fn was_applied_before(&self, at_us: u64) -> bool {
+        self.applied_at().is_some_and(|(_, completed_us)| completed_us < at_us)
+    }
+}

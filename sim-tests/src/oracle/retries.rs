@@ -1,0 +1,78 @@
+//! Bounds how many times an operation may have taken effect, given its retries.
+
+use std::collections::BTreeSet;
+
+use super::{Oracle, RequestId, RequestStatus, TrackedRequest};
+use crate::plan::{Action, SessionId};
+
+/// The minimum time for which a node remembers an idempotency key, in microseconds. It is the node's
+/// idempotency window minus a margin for clock error.
+const IDEMPOTENCY_WINDOW_US: u64 = 110_000_000;
+
+/// The maximum number of attempts that a client makes for one request.
+const ATTEMPTS_MAX: usize = 4;
+
+impl Oracle {
+    /// Returns the maximum number of times that an operation may have taken effect.
+    ///
+    /// The idempotency key limits this to one, unless a retry went to another node or followed a restart.
+    pub(super) fn times_applied_max(&self, operation: usize) -> usize {
+        let requests = [(operation, false), (operation, true)];
+        let requests: Vec<&TrackedRequest> = requests.iter().filter_map(|id| self.request(*id)).collect();
+        let effects: Vec<&TrackedRequest> =
+            requests.iter().copied().filter(|request| request.may_have_effect()).collect();
+        if self.was_deduplicated(&effects) {
+            return 1;
+        }
+        effects.iter().map(|request| self.applied_attempts_max(request)).sum()
+    }
+
+    /// Returns whether the same incarnation of one node handled both a request and its retry, and therefore
+    /// deduplicated the retry.
+    fn was_deduplicated(&self, effects: &[&TrackedRequest]) -> bool {
+        let [first, second] = effects else { return false };
+        let (Some((node, _)), Some((second_node, end_us))) = (first.applied_at(), second.applied_at()) else {
+            return false;
+        };
+        let start_us = first.sent_us;
+        node == second_node
+            && end_us - start_us < IDEMPOTENCY_WINDOW_US
+            && self.nodes().restart_count(node, start_us, end_us) == 0
+            && !self.nodes().had_clock_fault(node, start_us, end_us)
+    }
+
+    /// Returns the maximum number of a request's attempts that may have taken effect.
+    ///
+    /// A client retries only on the same node, which forgets the idempotency key each time it restarts.
+    fn applied_attempts_max(&self, request: &TrackedRequest) -> usize {
+        let until_us = request.completed_us.unwrap_or(u64::MAX);
+        let restarts = match request.status {
+            RequestStatus::Acknowledged(node) | RequestStatus::PartialSuccess(node) => {
+                self.nodes().restart_count(node, request.sent_us, until_us)
+            }
+            _ => self.nodes().restart_count_max(request.sent_us, until_us),
+        };
+        (1 + restarts).min(ATTEMPTS_MAX)
+    }
+
+    /// Returns the minimum and maximum value of counter `n` on a replica that has all `required` writes.
+    pub(crate) fn counter_range(&self, session: SessionId, required: &BTreeSet<RequestId>) -> (i64, i64) {
+        let mut counter_min = 0;
+        let mut counter_max = 0;
+        let adds = self.possible_writes(session).filter_map(|request| match request.planned.action {
+            Action::Add { amount } => Some((request.id.0, i64::from(amount))),
+            _ => None,
+        });
+        // The set collapses a request and its retry into one entry, because `times_applied_max` accounts for
+        // both.
+        for (operation, amount) in adds.collect::<BTreeSet<_>>() {
+            let is_required = [false, true].iter().any(|is_retry| required.contains(&(operation, *is_retry)));
+            let fewest_total = i64::from(is_required) * amount;
+            let most_total = i64::try_from(self.times_applied_max(operation)).unwrap_or(i64::MAX) * amount;
+            // Amounts can be negative, so either total may be the lower bound.
+            counter_min += fewest_total.min(most_total);
+            counter_max += fewest_total.max(most_total);
+        }
+        (counter_min, counter_max)
+    }
+}

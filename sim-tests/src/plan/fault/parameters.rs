@@ -1,0 +1,60 @@
+//! The trait that supplies a fault's parameters, either randomly or from a drill file.
+
+use std::ops::RangeInclusive;
+
+use super::PartitionMode;
+use crate::plan::NodeId;
+
+/// Supplies the parameters of one fault, in the order in which the fault table lists them.
+///
+/// A random plan generates the parameters, and a drill reads them from its file. In the methods, `field` is
+/// the parameter's name in a drill file. `random_range` bounds generated values, but a drill may exceed it.
+pub(crate) trait FaultParameterSource {
+    /// The error that is returned for a missing or invalid parameter.
+    type Error;
+
+    /// Returns the index of the region that the fault targets.
+    fn region(&mut self) -> Result<u16, Self::Error>;
+
+    fn partition_mode(&mut self) -> Result<PartitionMode, Self::Error>;
+
+    /// Returns a node that the fault targets.
+    fn node(&mut self, field: &'static str) -> Result<NodeId, Self::Error>;
+
+    /// Returns the node at the other end of a link that starts at `from`.
+    fn peer(&mut self, field: &'static str, from: NodeId) -> Result<NodeId, Self::Error>;
+
+    /// Returns the nodes on one side of a network partition. `bridge` is a node that both sides can reach,
+    /// and that belongs to neither.
+    fn partition_side(
+        &mut self,
+        field: &'static str,
+        bridge: Option<NodeId>,
+    ) -> Result<Vec<NodeId>, Self::Error>;
+
+    /// Returns the nodes that the fault targets, which may be all nodes.
+    fn nodes(&mut self, field: &'static str) -> Result<Vec<NodeId>, Self::Error>;
+
+    /// Returns how many of every 1,000 messages the fault affects.
+    fn permille(&mut self, random_range: RangeInclusive<u64>) -> Result<u16, Self::Error>;
+
+    /// Returns the latency that the fault adds, in milliseconds. `example` appears in the error if a drill
+    /// omits the value.
+    fn added_latency_ms(
+        &mut self,
+        example: &'static str,
+        random_range: RangeInclusive<u64>,
+    ) -> Result<u64, Self::Error>;
+
+    /// Returns the value of a boolean parameter.
+    fn flag(&mut self, field: &'static str) -> Result<bool, Self::Error>;
+
+    /// Returns a clock's drift in parts per million. A negative value makes the clock run slow.
+    fn drift_ppm(&mut self) -> Result<i32, Self::Error>;
+
+    /// Returns the size of a clock jump in milliseconds. A negative value moves the clock backward.
+    fn clock_step_ms(&mut self) -> Result<i64, Self::Error>;
+
+    /// Returns how far a clock is set back, in milliseconds.
+    fn clock_back_ms(&mut self) -> Result<u64, Self::Error>;
+}

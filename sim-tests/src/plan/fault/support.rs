@@ -1,0 +1,34 @@
+//! Defines which fault classes each simulation level supports.
+
+use super::FaultClass;
+use crate::plan::Level;
+
+/// The fault classes that the core level cannot simulate, each with the reason.
+const UNSUPPORTED_AT_CORE_LEVEL: &[(FaultClass, &str)] = &[
+    (FaultClass::WrongKey, "the service that checks a joining node's key is stubbed out"),
+    (FaultClass::NodesMoved, "Raft is stubbed out, so it has no peer addresses"),
+    (FaultClass::OldSnapshot, "Raft is stubbed out, so it has no log to roll back"),
+    (FaultClass::Restore, "the export service is not simulated"),
+];
+
+/// The fault classes that the full level cannot simulate, each with the reason.
+pub const UNSUPPORTED_AT_FULL_LEVEL: &[(FaultClass, &str)] = &[
+    (FaultClass::Duplicate, "nodes use TCP, which does not duplicate messages"),
+    (FaultClass::Reorder, "nodes use TCP, which does not reorder messages within a connection"),
+    (FaultClass::Poison, "every peer runs the production code, which sends no invalid entries"),
+];
+
+/// Returns the fault classes that a level can simulate.
+pub fn supported_fault_classes(level: Level) -> impl Iterator<Item = FaultClass> {
+    FaultClass::ALL.iter().copied().filter(move |class| is_fault_supported(level, *class))
+}
+
+/// Returns whether a level can simulate a fault class.
+#[must_use]
+pub fn is_fault_supported(level: Level, class: FaultClass) -> bool {
+    let unsupported = match level {
+        Level::Core => UNSUPPORTED_AT_CORE_LEVEL,
+        Level::Full => UNSUPPORTED_AT_FULL_LEVEL,
+    };
+    unsupported.iter().all(|(unsupported, _)| *unsupported != class)
+}

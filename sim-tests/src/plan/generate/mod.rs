@@ -1,0 +1,55 @@
+//! Generates a random plan from a seed.
+//!
+//! The generator uses swarm testing: each seed decides which fault classes are enabled, and how frequent each
+//! one is ("Swarm Testing", Groce et al., ISSTA 2012).
+
+mod fault_parameters;
+mod faults;
+mod operations;
+mod redis;
+mod request_mix;
+mod reservations;
+mod rng;
+mod shape;
+
+pub use self::redis::{generate_redis_tasks, has_redis_workload};
+use self::rng::{PlanRng, RngStream};
+use super::{FaultClass, Level, PLAN_VERSION, Plan};
+
+/// Generates the random plan for a seed and simulation level.
+///
+/// The cluster shape, faults and operations each have their own random number generator, so a change to how
+/// one of them is generated does not shift the random numbers of the others.
+#[must_use]
+pub fn generate_plan(seed: u64, level: Level) -> Plan {
+    let mut rng = PlanRng::new(PLAN_VERSION, seed, level, RngStream::Shape);
+    let (chaos_ms, converge_ms_max) = match level {
+        Level::Core => (rng.uniform(8_000, 26_000), 30_000),
+        Level::Full => (rng.uniform(60_000, 75_000), 60_000),
+    };
+    let mut shape = shape::generate_shape(&mut rng, level, chaos_ms);
+    let mut rng = PlanRng::new(PLAN_VERSION, seed, level, RngStream::Faults);
+    let faults = faults::generate_faults(&mut rng, level, &shape, chaos_ms);
+    if faults.iter().any(|planned| planned.fault.class() == FaultClass::LongOutage) {
+        shape::shorten_log(&mut shape);
+    }
+    let mut rng = PlanRng::new(PLAN_VERSION, seed, level, RngStream::Policy);
+    shape.sessions_max = rng.chance(15).then(|| rng.uniform(1, 3));
+    let mut rng = PlanRng::new(PLAN_VERSION, seed, level, RngStream::Operations);
+    let operations = operations::generate_operations(&mut rng, level, &shape, chaos_ms);
+    let scenario = None;
+    Plan {
+        version: PLAN_VERSION,
+        seed,
+        level,
+        scenario,
+        shape,
+        chaos_ms,
+        converge_ms_max,
+        operations,
+        faults,
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,183 @@
+//! Generates a plan's client operations: session creates, a random request mix, logout races and bursts.
+
+use super::super::{Action, ClusterShape, Consistency, Level, PlannedOperation, SessionId, TokenChoice};
+use super::request_mix::{RequestMix, pick_grace_ms};
+use super::rng::PlanRng;
+
+pub(super) fn generate_operations(
+    rng: &mut PlanRng,
+    level: Level,
+    shape: &ClusterShape,
+    chaos_ms: u64,
+) -> Vec<PlannedOperation> {
+    let target_count = match level {
+        Level::Core => rng.uniform(40, 160),
+        Level::Full => rng.uniform(60, 120),
+    };
+    let workload = OperationGenerator { shape, chaos_ms, mix: RequestMix::generate(rng) };
+    let mut operations = Vec::new();
+    let creations: Vec<(SessionId, u64)> =
+        (0..shape.sessions).map(|session| (SessionId(session), workload.pick_creation_ms(rng))).collect();
+    for &(session, at_ms) in &creations {
+        operations.push(PlannedOperation {
+            token: TokenChoice::None,
+            ..workload.random_operation(rng, at_ms, session, Action::Create)
+        });
+    }
+    let races = rng.uniform(0, u64::from(shape.sessions).min(target_count / 10));
+    for _ in 0..races {
+        if let Some((session, created_ms)) = rng.pick(&creations) {
+            operations.extend(workload.generate_race(rng, session, created_ms));
+        }
+    }
+    for _ in 0..rng.uniform(0, target_count / 40) {
+        if let Some((session, created_ms)) = rng.pick(&creations) {
+            operations.extend(workload.generate_burst(rng, session, created_ms));
+        }
+    }
+    // Skew the load: half of the requests go to the first third of the sessions, and the rest go to any
+    // session.
+    let hot_sessions = creations.get(..creations.len().div_ceil(3)).unwrap_or_default();
+    while (operations.len() as u64) < target_count {
+        let candidates = if rng.chance(50) { hot_sessions } else { &creations };
+        let Some((session, created_ms)) = rng.pick(candidates) else { break };
+        let at_ms = workload.pick_use_ms(rng, created_ms);
+        let action = workload.mix.pick_action(rng);
+        operations.push(workload.random_operation(rng, at_ms, session, action));
+    }
+    operations.sort_by_key(|operation| operation.at_ms);
+    operations
+}
+
+/// Selects the regions and consistency levels of the requests in a burst.
+#[derive(Clone, Copy)]
+enum BurstKind {
+    /// All clients are in one region and use `LocalQuorum`.
+    RegionalQuorum,
+    /// Writers in one region use `LocalQuorum`, and readers in the other regions use `All`.
+    CrossRegion,
+    /// All clients are in one region, and use the consistency levels of the plan's request mix.
+    MixedConsistency,
+}
+
+struct OperationGenerator<'a> {
+    shape: &'a ClusterShape,
+    chaos_ms: u64,
+    mix: RequestMix,
+}
+
+impl OperationGenerator<'_> {
+    fn pick_creation_ms(&self, rng: &mut PlanRng) -> u64 {
+        let latest_ms = if rng.chance(70) { self.chaos_ms / 10 } else { self.chaos_ms * 7 / 10 };
+        rng.uniform(0, latest_ms)
+    }
+
+    /// Picks a time in the chaos phase at which to use a session that was created at `created_ms`.
+    fn pick_use_ms(&self, rng: &mut PlanRng, created_ms: u64) -> u64 {
+        // Most creates complete within half a second.
+        rng.uniform((created_ms + 500).min(self.chaos_ms - 1), self.chaos_ms - 1)
+    }
+
+    fn random_operation(
+        &self,
+        rng: &mut PlanRng,
+        at_ms: u64,
+        session: SessionId,
+        action: Action,
+    ) -> PlannedOperation {
+        PlannedOperation {
+            at_ms,
+            client: rng.uniform(0, u64::from(self.shape.clients) - 1) as u16,
+            session,
+            action,
+            consistency: self.mix.pick_consistency(rng),
+            durability: self.mix.pick_durability(rng),
+            token: self.mix.pick_token(rng),
+            shows: self.mix.pick_presented_id(rng),
+            repeated: self.mix.should_retry(rng, action),
+            timeout_ms: rng.log_uniform(200, 4_000),
+        }
+    }
+
+    /// Generates a logout or another write, plus requests from other clients that race with it within 15
+    /// milliseconds.
+    fn generate_race(&self, rng: &mut PlanRng, session: SessionId, created_ms: u64) -> Vec<PlannedOperation> {
+        let at_ms = self.pick_use_ms(rng, created_ms);
+        let member = 0;
+        let rotate = Action::Rotate { grace_ms: pick_grace_ms(rng) };
+        let action = rng.pick_weighted(&[
+            (Action::Revoke, 6),
+            (Action::RemoveMember { member }, 2),
+            (Action::Login { principal: 0 }, 1),
+            (Action::LogOutEverywhere { principal: 1 }, 1),
+            (rotate, 2),
+        ]);
+        let first = self.random_operation(rng, at_ms, session, action.unwrap_or(Action::Revoke));
+        let regions = self.shape.regions.len() as u64;
+        let mut race = vec![first];
+        for step in 1..=rng.uniform(1, 4) {
+            let near_ms = (at_ms + rng.uniform(0, 30)).saturating_sub(15).min(self.chaos_ms - 1);
+            let rotate = Action::Rotate { grace_ms: pick_grace_ms(rng) };
+            let action = rng.pick_weighted(&[
+                (Action::Touch, 3),
+                (Action::Set { field: 0 }, 3),
+                (Action::AddMember { member }, 3),
+                (Action::Login { principal: 1 }, 1),
+                (rotate, 2),
+                (Action::Read, 2),
+            ]);
+            let rival = self.random_operation(rng, near_ms, session, action.unwrap_or(Action::Touch));
+            // Consecutive client numbers are in different regions, so the race spans regions.
+            let client = (u64::from(first.client) + 1 + step % regions) % u64::from(self.shape.clients);
+            race.push(PlannedOperation { client: client as u16, token: TokenChoice::None, ..rival });
+        }
+        race
+    }
+
+    /// Generates a burst of requests on one session, so that clients read from one replica what others have
+    /// just written to another.
+    fn generate_burst(
+        &self,
+        rng: &mut PlanRng,
+        session: SessionId,
+        created_ms: u64,
+    ) -> Vec<PlannedOperation> {
+        let at_ms = self.pick_use_ms(rng, created_ms);
+        let duration_ms = rng.log_uniform(10, 300);
+        let kind = rng.pick_or(
+            &[
+                BurstKind::RegionalQuorum,
+                BurstKind::RegionalQuorum,
+                BurstKind::CrossRegion,
+                BurstKind::MixedConsistency,
+            ],
+            BurstKind::MixedConsistency,
+        );
+        let region = rng.uniform(0, self.shape.regions.len() as u64 - 1) as usize;
+        let (local_clients, remote_clients): (Vec<u16>, Vec<u16>) =
+            (0..self.shape.clients).partition(|client| self.shape.region_of_client(*client) == region);
+        let reads_percent = rng.pick_or(&[20, 50], 50);
+        let request_count = rng.uniform(8, 40);
+        (0..request_count)
+            .map(|_| {
+                let is_read = rng.chance(reads_percent);
+                let action = if is_read { Action::Read } else { self.mix.pick_action(rng) };
+                let near_ms = (at_ms + rng.uniform(0, duration_ms)).min(self.chaos_ms - 1);
+                let request = self.random_operation(rng, near_ms, session, action);
+                let (clients, consistency) = match kind {
+                    BurstKind::RegionalQuorum => (&local_clients, Consistency::LocalQuorum),
+                    BurstKind::CrossRegion if action.is_write() => (&local_clients, Consistency::LocalQuorum),
+                    BurstKind::CrossRegion => (&remote_clients, Consistency::All),
+                    BurstKind::MixedConsistency => (&local_clients, request.consistency),
+                };
+                // Keep timeouts short, because each client's later requests queue behind these.
+                let timeout_ms = match consistency {
+                    Consistency::All | Consistency::EachQuorum => rng.uniform(300, 1_000),
+                    Consistency::LocalOne | Consistency::LocalQuorum => rng.uniform(100, 300),
+                };
+                let client = rng.pick_or(clients, request.client);
+                PlannedOperation { client, consistency, token: TokenChoice::None, timeout_ms, ..request }
+            })
+            .collect()
+    }
+}

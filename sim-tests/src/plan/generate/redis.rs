@@ -1,0 +1,213 @@
+//! Generates the workload of Redis clients.
+//!
+//! The load is light, so it is concentrated in bursts in which several nodes contend for one key. Most bursts
+//! occur near the start or end of a fault.
+
+use super::super::redis::{ClientTask, Command, Key, KeyKind, SLOT_COUNT, ScheduledTask};
+use super::super::{Fault, Level, Plan, PlannedFault};
+use super::rng::{PlanRng, RngStream};
+
+/// Scenarios with this prefix have Redis clients, as all random full-level plans do.
+const SCENARIO_PREFIX: &str = "redis-";
+/// The interval at which the workload switches to new keys. A fault that voids a guarantee for a key voids it
+/// for the rest of the run.
+const KEY_LIFETIME_MS: u64 = 12_000;
+/// The time window in which all writers of a burst start, in milliseconds.
+const BURST_MS: u64 = 15;
+
+const KEY_KIND_WEIGHTS: &[(KeyKind, u64)] = &[
+    (KeyKind::Text, 5),
+    (KeyKind::Hash, 3),
+    (KeyKind::Set, 1),
+    (KeyKind::Counter, 3),
+    (KeyKind::Lock, 2),
+    (KeyKind::Pair, 3),
+];
+
+/// Generates the Redis workload of a plan, sorted by start time.
+///
+/// The workload is derived from the plan's seed, regions and faults. Each fault has its own random number
+/// generator, so a shrunk plan keeps the tasks around its remaining faults.
+#[must_use]
+pub fn generate_redis_tasks(plan: &Plan) -> Vec<ScheduledTask> {
+    if !has_redis_workload(plan) {
+        return Vec::new();
+    }
+    let mut tasks = TaskGenerator::new(plan, 0).background_tasks();
+    for planned in &plan.faults {
+        tasks.extend(TaskGenerator::new(plan, planned.at_ms + 1).tasks_around_fault(planned));
+    }
+    tasks.retain(|scheduled| scheduled.at_ms < plan.chaos_ms);
+    tasks.sort_by_key(|scheduled| scheduled.at_ms);
+    tasks
+}
+
+/// Returns whether a plan has Redis clients, and so whether [`generate_redis_tasks`] generates any tasks.
+#[must_use]
+pub fn has_redis_workload(plan: &Plan) -> bool {
+    plan.level == Level::Full && plan.scenario.as_ref().is_none_or(|name| name.starts_with(SCENARIO_PREFIX))
+}
+
+struct TaskGenerator<'a> {
+    plan: &'a Plan,
+    rng: PlanRng,
+    tasks: Vec<ScheduledTask>,
+}
+
+impl<'a> TaskGenerator<'a> {
+    fn new(plan: &'a Plan, salt: u64) -> Self {
+        let rng = PlanRng::new(plan.version, plan.seed ^ (salt << 32), plan.level, RngStream::Redis);
+        Self { plan, rng, tasks: Vec::new() }
+    }
+
+    /// Generates the bursts and logout races that run throughout the chaos phase, regardless of faults.
+    fn background_tasks(mut self) -> Vec<ScheduledTask> {
+        let mut at_ms = 0;
+        while at_ms < self.plan.chaos_ms {
+            at_ms += self.rng.uniform(300, 1_700);
+            let region = self.pick_region();
+            match self.rng.uniform(1, 10) {
+                1..=2 => self.schedule_logout_race(at_ms, region),
+                3..=5 => {
+                    let kind = self.rng.pick_or(&[KeyKind::Text, KeyKind::Hash, KeyKind::Set], KeyKind::Text);
+                    let key = Key { kind, home_region: None, number: at_ms / KEY_LIFETIME_MS };
+                    let other = self.pick_region();
+                    self.schedule_burst(at_ms, region, key);
+                    self.schedule_burst(at_ms, other, key);
+                }
+                _ => {
+                    let key = self.pick_regional_key(at_ms, region);
+                    self.schedule_burst(at_ms, region, key);
+                }
+            }
+        }
+        self.tasks
+    }
+
+    /// Generates tasks that use one key just before a fault, during the failover, and as the fault ends.
+    fn tasks_around_fault(mut self, planned: &PlannedFault) -> Vec<ScheduledTask> {
+        let start_ms = planned.at_ms;
+        let end_ms = start_ms + planned.lasts_ms;
+        let region = self.region_for_fault(&planned.fault);
+        let key = self.pick_regional_key(start_ms, region);
+        let during_ms = start_ms + self.rng.uniform(20, planned.lasts_ms.min(1_200));
+        self.schedule_burst(during_ms, region, key);
+        if matches!(planned.fault, Fault::RegionCut { .. }) {
+            self.schedule_logout_race(start_ms.saturating_sub(600), region);
+        }
+        let is_minor = matches!(
+            planned.fault,
+            Fault::OneWay { .. } | Fault::Clog { .. } | Fault::Delay { .. } | Fault::ClockDrift { .. }
+        );
+        if !is_minor {
+            let before_ms = start_ms.saturating_sub(self.rng.uniform(10, 80));
+            self.schedule_burst(before_ms, region, key);
+            // Send a read to each of three nodes just before the fault ends, so that a paused node finds one
+            // waiting when it resumes.
+            for node_selector in 0..3 {
+                let task = ClientTask::Pipeline(vec![(key, Command::Read)]);
+                self.tasks.push(ScheduledTask {
+                    at_ms: end_ms.saturating_sub(30),
+                    region,
+                    node_selector,
+                    task,
+                });
+            }
+            let after_ms = end_ms + self.rng.log_uniform(10, 2_000);
+            self.schedule_burst(after_ms, region, key);
+        }
+        self.tasks
+    }
+
+    fn pick_region(&mut self) -> usize {
+        self.rng.uniform(0, self.plan.shape.regions.len() as u64 - 1) as usize
+    }
+
+    /// Returns the region that a fault targets, or a random region if the fault names no single region or
+    /// node.
+    fn region_for_fault(&mut self, fault: &Fault) -> usize {
+        if let Fault::RegionCut { region, .. } | Fault::AddNode { region } | Fault::Overload { region } =
+            fault
+        {
+            return usize::from(*region);
+        }
+        let node_and_region =
+            self.plan.shape.nodes_with_regions().find(|(node, _)| Some(*node) == fault.node());
+        node_and_region.map_or_else(|| self.pick_region(), |(_, region)| region)
+    }
+
+    fn pick_regional_key(&mut self, at_ms: u64, region: usize) -> Key {
+        let kind = self.rng.pick_weighted(KEY_KIND_WEIGHTS).unwrap_or(KeyKind::Text);
+        Key { kind, home_region: Some(region), number: at_ms / KEY_LIFETIME_MS }
+    }
+
+    fn schedule(&mut self, at_ms: u64, region: usize, task: ClientTask) {
+        // 60 is a multiple of every region size, so each node is equally likely to be selected.
+        let node_selector = self.rng.uniform(0, 59) as usize;
+        self.tasks.push(ScheduledTask { at_ms, region, node_selector, task });
+    }
+
+    fn schedule_burst(&mut self, at_ms: u64, region: usize, key: Key) {
+        let writers = if key.home_region.is_some() { 2 } else { 1 };
+        for _ in 0..writers {
+            let start_ms = at_ms + self.rng.uniform(0, BURST_MS);
+            let task = self.pick_task(key);
+            self.schedule(start_ms, region, task);
+        }
+        let read_ms = at_ms + self.rng.log_uniform(10, 300);
+        self.schedule(read_ms, region, ClientTask::Pipeline(vec![(key, Command::Read)]));
+    }
+
+    fn pick_task(&mut self, key: Key) -> ClientTask {
+        match key.kind {
+            KeyKind::Lock => ClientTask::Lock(key, self.rng.log_uniform(10, 400)),
+            KeyKind::Pair if self.rng.chance(50) => ClientTask::Transfer(key),
+            _ => {
+                let mut commands = vec![(key, self.pick_write(key))];
+                if self.rng.chance(30) {
+                    let counter = Key { kind: KeyKind::Counter, ..key };
+                    commands.extend(key.home_region.map(|_| (counter, Command::Increment)));
+                    commands.push((key, self.pick_write(key)));
+                    commands.push((key, Command::Read));
+                }
+                ClientTask::Pipeline(commands)
+            }
+        }
+    }
+
+    fn pick_write(&mut self, key: Key) -> Command {
+        let slot = self.rng.uniform(0, u64::from(SLOT_COUNT) - 1) as u8;
+        let roll = self.rng.uniform(1, 100);
+        match (key.kind, roll) {
+            (KeyKind::Counter, _) => Command::Increment,
+            (KeyKind::Pair, ..=50) => Command::TransferInMulti,
+            (KeyKind::Pair, _) => Command::TransferInScript,
+            (KeyKind::Hash | KeyKind::Set, ..=70) => Command::PutSlot(slot),
+            (KeyKind::Hash | KeyKind::Set, ..=90) => Command::RemoveSlot(slot),
+            (KeyKind::Hash | KeyKind::Set, _) | (_, ..=15) => Command::Delete,
+            (_, ..=30) => Command::GetDel,
+            (_, ..=50) => Command::GetSet,
+            (_, ..=60) => Command::SetIfAbsent(None),
+            (_, ..=72) if key.home_region.is_some() => Command::Set(Some(self.rng.uniform(1_200, 3_000))),
+            _ => Command::Set(None),
+        }
+    }
+
+    /// Schedules a login, a slow web request in any region, a logout that races with that request's save, and
+    /// a later request.
+    fn schedule_logout_race(&mut self, at_ms: u64, region: usize) {
+        let kind = self.rng.pick_or(&[KeyKind::ExpressSession, KeyKind::PhpSession], KeyKind::PhpSession);
+        let key = Key { kind, home_region: None, number: at_ms };
+        let other = if self.rng.chance(50) { region } else { self.pick_region() };
+        let save_ms = self.rng.uniform(200, 800);
+        let logout_ms = at_ms + self.rng.uniform(500, 900);
+        self.schedule(at_ms, region, ClientTask::Pipeline(vec![(key, Command::Set(None))]));
+        self.schedule(at_ms + 400, other, ClientTask::WebRequest(key, save_ms));
+        self.schedule(logout_ms, region, ClientTask::Pipeline(vec![(key, Command::Delete)]));
+        let later = match self.rng.chance(40) {
+            true => ClientTask::WebRequest(key, 10),
+            false => ClientTask::Pipeline(vec![(key, Command::Read)]),
+        };
+        self.schedule(at_ms + 1_500, region, later);
+    }
+}

@@ -1,0 +1,134 @@
+//! The request mix of a plan. Each seed favors different actions and request options.
+
+use super::super::{Action, Consistency, Durability, IdChoice, TokenChoice};
+use super::rng::PlanRng;
+
+#[derive(Clone, Copy)]
+enum ActionKind {
+    Create,
+    Set,
+    Remove,
+    Add,
+    AddMember,
+    RemoveMember,
+    Login,
+    LogOutEverywhere,
+    Touch,
+    Rotate,
+    Revoke,
+    Read,
+}
+
+/// The probabilities with which a plan's clients choose actions and request options.
+pub(super) struct RequestMix {
+    action_weights: Vec<(ActionKind, u64)>,
+    consistency_weights: Vec<(Consistency, u64)>,
+    synced_percent: u64,
+    token_weights: Vec<(TokenChoice, u64)>,
+    retry_percent: u64,
+    previous_id_percent: u64,
+    /// The number of distinct attributes, set members and principals that actions use.
+    name_count: u64,
+}
+
+impl RequestMix {
+    pub(super) fn generate(rng: &mut PlanRng) -> Self {
+        let kinds = [
+            (ActionKind::Create, 2),
+            (ActionKind::Set, 20),
+            (ActionKind::Remove, 4),
+            (ActionKind::Add, 10),
+            (ActionKind::AddMember, 8),
+            (ActionKind::RemoveMember, 4),
+            (ActionKind::Login, 5),
+            (ActionKind::LogOutEverywhere, 1),
+            (ActionKind::Touch, 10),
+            (ActionKind::Rotate, 4),
+            (ActionKind::Revoke, 3),
+            (ActionKind::Read, 40),
+        ];
+        // As in swarm testing, disable some actions and boost others. Reads are never disabled, because the
+        // invariants check their results.
+        let kinds = kinds.into_iter().map(|(kind, weight)| {
+            let factor = rng.pick_weighted(&[(0, 15), (1, 55), (4, 20), (10, 10)]).unwrap_or(1);
+            let factor = if matches!(kind, ActionKind::Read) { factor.max(1) } else { factor };
+            (kind, weight * factor)
+        });
+        Self {
+            action_weights: kinds.collect(),
+            consistency_weights: pick_consistency_weights(rng),
+            synced_percent: rng.pick_or(&[0, 30, 50, 100], 50),
+            token_weights: pick_token_weights(rng),
+            retry_percent: rng.pick_or(&[0, 10, 30], 0),
+            previous_id_percent: rng.pick_or(&[0, 5, 25], 5),
+            name_count: rng.uniform(1, 4),
+        }
+    }
+
+    pub(super) fn pick_action(&self, rng: &mut PlanRng) -> Action {
+        let kind = rng.pick_weighted(&self.action_weights).unwrap_or(ActionKind::Read);
+        let mut pick_name = || rng.uniform(0, self.name_count - 1) as u8;
+        match kind {
+            ActionKind::Create => Action::Create,
+            ActionKind::Set => Action::Set { field: pick_name() },
+            ActionKind::Remove => Action::Remove { field: pick_name() },
+            ActionKind::AddMember => Action::AddMember { member: pick_name() },
+            ActionKind::RemoveMember => Action::RemoveMember { member: pick_name() },
+            ActionKind::Login => Action::Login { principal: pick_name() },
+            ActionKind::LogOutEverywhere => Action::LogOutEverywhere { principal: pick_name() },
+            ActionKind::Add => match rng.uniform_signed(20) as i32 {
+                0 => Action::Add { amount: 1 },
+                amount => Action::Add { amount },
+            },
+            ActionKind::Touch => Action::Touch,
+            ActionKind::Rotate => Action::Rotate { grace_ms: pick_grace_ms(rng) },
+            ActionKind::Revoke => Action::Revoke,
+            ActionKind::Read => Action::Read,
+        }
+    }
+
+    pub(super) fn pick_consistency(&self, rng: &mut PlanRng) -> Consistency {
+        rng.pick_weighted(&self.consistency_weights).unwrap_or(Consistency::LocalOne)
+    }
+
+    pub(super) fn pick_durability(&self, rng: &mut PlanRng) -> Durability {
+        if rng.chance(self.synced_percent) { Durability::Synced } else { Durability::Buffered }
+    }
+
+    pub(super) fn pick_token(&self, rng: &mut PlanRng) -> TokenChoice {
+        rng.pick_weighted(&self.token_weights).unwrap_or(TokenChoice::None)
+    }
+
+    pub(super) fn pick_presented_id(&self, rng: &mut PlanRng) -> IdChoice {
+        if rng.chance(self.previous_id_percent) { IdChoice::Before } else { IdChoice::Newest }
+    }
+
+    pub(super) fn should_retry(&self, rng: &mut PlanRng, action: Action) -> bool {
+        action.is_write() && rng.chance(self.retry_percent)
+    }
+}
+
+/// Picks a rotation's grace period: either none, as at a login, or long enough for in-flight requests.
+pub(super) fn pick_grace_ms(rng: &mut PlanRng) -> u32 {
+    if rng.chance(50) { 0 } else { rng.log_uniform(200, 30_000) as u32 }
+}
+
+fn pick_consistency_weights(rng: &mut PlanRng) -> Vec<(Consistency, u64)> {
+    use Consistency::{All, EachQuorum, LocalOne, LocalQuorum};
+    let [one, local, each, all] = rng
+        .pick(&[[100, 0, 0, 0], [60, 30, 6, 4], [20, 60, 15, 5], [10, 20, 50, 20]])
+        .unwrap_or([60, 30, 6, 4]);
+    vec![(LocalOne, one), (LocalQuorum, local), (EachQuorum, each), (All, all)]
+}
+
+fn pick_token_weights(rng: &mut PlanRng) -> Vec<(TokenChoice, u64)> {
+    let [none, own, newest, forged] = rng
+        .pick(&[[100, 0, 0, 0], [30, 60, 10, 0], [30, 20, 50, 0], [40, 40, 15, 5]])
+        .unwrap_or([100, 0, 0, 0]);
+    vec![
+        (TokenChoice::None, none),
+        (TokenChoice::Own, own),
+        (TokenChoice::Newest, newest),
+        (TokenChoice::Forged, forged),
+    ]
+}

@@ -1,0 +1,101 @@
+//! Tracks which nodes are reserved by planned faults, and for how long.
+//!
+//! At the full level, a fault has exclusive use of its nodes, and another fault that needs them at the same
+//! time does nothing. The generator skips faults with such a predictable conflict, so that most planned
+//! faults are actually injected.
+
+use super::super::{ClusterShape, Fault, NodeId, PlannedFault};
+
+/// The nodes that the faults generated so far have reserved, each with a start and end time in milliseconds.
+#[derive(Default)]
+pub(super) struct NodeReservations(Vec<(NodeId, u64, u64)>);
+
+impl NodeReservations {
+    /// Returns whether all nodes that a fault needs are unreserved for the fault's whole duration.
+    pub(super) fn is_available(&self, planned: &PlannedFault, shape: &ClusterShape) -> bool {
+        let (from_ms, until_ms) = span_ms(planned);
+        let nodes = required_nodes(&planned.fault, shape);
+        let conflicts = |(reserved, from, until): &(NodeId, u64, u64)| {
+            nodes.contains(reserved) && *from <= until_ms && from_ms <= *until
+        };
+        !self.0.iter().any(conflicts)
+    }
+
+    /// Reserves a fault's nodes for its duration, or permanently if the fault destroys them.
+    pub(super) fn reserve(&mut self, planned: &PlannedFault, shape: &ClusterShape) {
+        // Cloning a disk does not disturb the original node, so it stays available to other faults.
+        if !matches!(planned.fault, Fault::ClonedDisk { .. }) {
+            let (from_ms, until_ms) = span_ms(planned);
+            self.0.extend(
+                required_nodes(&planned.fault, shape).into_iter().map(|node| (node, from_ms, until_ms)),
+            );
+        }
+    }
+}
+
+fn span_ms(planned: &PlannedFault) -> (u64, u64) {
+    let until_ms = if is_permanent(&planned.fault) { u64::MAX } else { planned.at_ms + planned.lasts_ms };
+    (planned.at_ms, until_ms)
+}
+
+/// Returns the nodes that a fault needs exclusively, or at least needs to be running.
+fn required_nodes(fault: &Fault, shape: &ClusterShape) -> Vec<NodeId> {
+    match fault {
+        // These faults leave the node running, and can overlap with other faults on it.
+        Fault::SlowDisk { .. }
+        | Fault::ClockDrift { .. }
+        | Fault::ClockStep { .. }
+        | Fault::Poison { .. } => Vec::new(),
+        Fault::RegionPowerLoss { region } | Fault::RegionLost { region } => {
+            let region_nodes =
+                shape.nodes_with_regions().filter(|(_, node_region)| *node_region == usize::from(*region));
+            region_nodes.map(|(node, _)| node).collect()
+        }
+        Fault::ZoneLoss { node } => shape.nodes_in_same_zone(*node),
+        Fault::NodesMoved { nodes } => nodes.clone(),
+        _ => fault.node().into_iter().collect(),
+    }
+}
+
+fn is_permanent(fault: &Fault) -> bool {
+    matches!(
+        fault,
+        Fault::RegionLost { .. }
+            | Fault::RemoveNode { .. }
+            | Fault::RetireNode { .. }
+            | Fault::ReplaceNode { .. }
+            | Fault::RemovedNodeReturns { .. }
+            | Fault::WipedNode { .. }
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::generate_plan;
+    use super::*;
+    use crate::plan::Level;
+
+    fn planned_fault(at_ms: u64, lasts_ms: u64, fault: Fault) -> PlannedFault {
+        PlannedFault { at_ms, lasts_ms, fault }
+    }
+
+    #[test]
+    fn reserves_node_for_one_fault_at_a_time() {
+        let shape = generate_plan(0, Level::Full).shape;
+        let node = NodeId(0);
+        let other = NodeId(1);
+        let mut reservations = NodeReservations::default();
+        let is_free = |reservations: &NodeReservations, at_ms, lasts_ms, fault| {
+            reservations.is_available(&planned_fault(at_ms, lasts_ms, fault), &shape)
+        };
+        reservations.reserve(&planned_fault(10, 10, Fault::Pause { node }), &shape);
+        assert!(!is_free(&reservations, 15, 1, Fault::DiskFull { node }));
+        assert!(!is_free(&reservations, 5, 10, Fault::ClonedDisk { node }), "it does not run");
+        assert!(is_free(&reservations, 15, 1, Fault::DiskFull { node: other }));
+        assert!(is_free(&reservations, 15, 1, Fault::SlowDisk { node, by_ms: 1 }));
+        assert!(is_free(&reservations, 30, 1, Fault::Pause { node }));
+        reservations.reserve(&planned_fault(30, 1, Fault::RegionLost { region: 0 }), &shape);
+        assert!(!is_free(&reservations, 50, 1, Fault::Pause { node }), "it is gone for good");
+        assert!(is_free(&reservations, 0, 5, Fault::Pause { node }));
+    }
+}

@@ -1,0 +1,157 @@
+use std::collections::BTreeSet;
+use std::mem::discriminant;
+
+use super::generate_plan;
+use crate::plan::{
+    Action, Fault, FaultClass, IdChoice, Level, NodeId, Plan, TokenChoice, supported_fault_classes,
+};
+
+const SEED_COUNT: u64 = 2_000;
+
+fn generate_plans(level: Level) -> impl Iterator<Item = Plan> {
+    (0..SEED_COUNT).map(move |seed| generate_plan(seed, level))
+}
+
+#[test]
+fn plan_is_determined_by_seed_and_level() {
+    for level in [Level::Core, Level::Full] {
+        assert_eq!(generate_plan(7, level), generate_plan(7, level));
+        assert_ne!(generate_plan(7, level), generate_plan(8, level));
+    }
+    assert_ne!(generate_plan(7, Level::Core).operations, generate_plan(7, Level::Full).operations);
+}
+
+#[test]
+fn generates_every_fault_class_and_action() {
+    let mut classes = BTreeSet::new();
+    let mut actions = Vec::new();
+    let mut tokens = Vec::new();
+    let mut graces = BTreeSet::new();
+    let mut id_choices = Vec::new();
+    for plan in generate_plans(Level::Core) {
+        classes.extend(plan.fault_classes());
+        for operation in &plan.operations {
+            actions.push(discriminant(&operation.action));
+            tokens.push(discriminant(&operation.token));
+            id_choices.push(operation.shows);
+            if let Action::Rotate { grace_ms } = operation.action {
+                graces.insert(grace_ms > 0);
+            }
+        }
+    }
+    assert_eq!(classes, supported_fault_classes(Level::Core).collect());
+    actions.dedup();
+    let all = [
+        Action::Create,
+        Action::Set { field: 0 },
+        Action::Remove { field: 0 },
+        Action::Add { amount: 0 },
+        Action::AddMember { member: 0 },
+        Action::RemoveMember { member: 0 },
+        Action::Login { principal: 0 },
+        Action::Touch,
+        Action::Rotate { grace_ms: 0 },
+        Action::Revoke,
+        Action::Read,
+    ];
+    assert!(all.iter().all(|action| actions.contains(&discriminant(action))));
+    let all = [TokenChoice::None, TokenChoice::Own, TokenChoice::Newest, TokenChoice::Forged];
+    assert!(all.iter().all(|token| tokens.contains(&discriminant(token))));
+    assert_eq!(graces.len(), 2, "with a grace and without");
+    assert!([IdChoice::Newest, IdChoice::Before].iter().all(|id| id_choices.contains(id)));
+}
+
+#[test]
+fn full_plans_contain_exactly_the_supported_fault_classes() {
+    let classes: BTreeSet<FaultClass> =
+        generate_plans(Level::Full).flat_map(|plan| plan.fault_classes().collect::<Vec<_>>()).collect();
+    assert_eq!(classes, supported_fault_classes(Level::Full).collect());
+}
+
+#[test]
+fn every_plan_is_valid() {
+    for plan in generate_plans(Level::Core).chain(generate_plans(Level::Full)) {
+        let shape = &plan.shape;
+        assert!(shape.partition_count.is_power_of_two());
+        assert!(
+            shape.log_disk_bytes_max >= 4 * shape.block_bytes_max as u64 && shape.block_bytes_max >= 1_024
+        );
+        assert!(shape.idle_timeout_ms <= shape.absolute_timeout_ms && shape.idle_timeout_ms >= 1_000);
+        assert_eq!(shape.clock_offsets_ms.len(), usize::from(shape.node_count()));
+        let half = (shape.clock_offset_ms_max / 2) as i64;
+        assert!(shape.clock_offsets_ms.iter().all(|offset| offset.abs() <= half));
+        assert!(plan.operations.is_sorted_by_key(|operation| operation.at_ms));
+        assert!(plan.faults.is_sorted_by_key(|planned| planned.at_ms));
+        for operation in &plan.operations {
+            assert!(operation.at_ms < plan.chaos_ms && operation.client < shape.clients);
+            assert!(operation.session.0 < shape.sessions);
+        }
+        for planned in &plan.faults {
+            assert!(planned.at_ms + planned.lasts_ms < plan.chaos_ms && planned.lasts_ms >= 200);
+            assert_valid_fault(&planned.fault, shape.node_count(), shape.regions.len() as u16);
+        }
+    }
+}
+
+fn assert_valid_fault(fault: &Fault, nodes: u16, regions: u16) {
+    let assert_valid_node = |node: &NodeId| assert!(node.0 < nodes, "{fault:?}");
+    match fault {
+        Fault::RegionCut { region, .. }
+        | Fault::RegionPowerLoss { region }
+        | Fault::RegionLost { region }
+        | Fault::AddNode { region }
+        | Fault::WrongKey { region }
+        | Fault::Restore { region }
+        | Fault::Overload { region } => assert!(*region < regions),
+        Fault::NodesMoved { nodes } => assert!(!nodes.is_empty()),
+        Fault::Partition { left, .. } => assert!(!left.is_empty() && left.len() < usize::from(nodes)),
+        Fault::Bridge { node, left } => {
+            assert_valid_node(node);
+            assert!(!left.is_empty() && left.len() < usize::from(nodes) - 1 && !left.contains(node));
+        }
+        Fault::OneWay { from, to } | Fault::Clog { from, to } | Fault::Reset { a: from, b: to } => {
+            assert_valid_node(from);
+            assert_valid_node(to);
+            assert_ne!(from, to);
+        }
+        Fault::Loss { permille } | Fault::Duplicate { permille } | Fault::Reorder { permille } => {
+            assert!((1..=1_000).contains(permille));
+        }
+        Fault::PowerLoss { node, .. }
+        | Fault::ClockStep { node, .. }
+        | Fault::WipedNode { node }
+        | Fault::RemoveNode { node }
+        | Fault::DrainNode { node }
+        | Fault::RetireNode { node }
+        | Fault::ReplaceNode { node } => assert_valid_node(node),
+        _ => {}
+    }
+}
+
+#[test]
+fn full_plans_meet_minimum_fault_count_and_duration() {
+    for plan in generate_plans(Level::Full) {
+        assert!(plan.faults.len() >= 25, "seed {} has {}", plan.seed, plan.faults.len());
+        assert!(plan.chaos_ms >= 60_000);
+    }
+}
+
+#[test]
+fn limits_disruptive_faults_per_plan() {
+    for plan in generate_plans(Level::Core).chain(generate_plans(Level::Full)) {
+        let count = |wanted_classes: &[FaultClass]| {
+            plan.fault_classes().filter(|class| wanted_classes.contains(class)).count()
+        };
+        let permanent_losses = [
+            FaultClass::RegionLost,
+            FaultClass::RemoveNode,
+            FaultClass::RetireNode,
+            FaultClass::ReplaceNode,
+            FaultClass::RemovedNodeReturns,
+            FaultClass::WipedNode,
+        ];
+        assert!(count(&permanent_losses) <= 1);
+        assert!(count(&[FaultClass::AddNode]) <= 2);
+        assert!(count(&[FaultClass::RollingRestart]) <= 1);
+    }
+}

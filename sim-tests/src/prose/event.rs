@@ -1,0 +1,157 @@
+//! Formats the events of a run as lines of text.
+
+use super::request::{describe_request, describe_request_briefly};
+use super::response::{describe_result, describe_session_state};
+use super::{ClusterNames, pluralize, substitute_node_names};
+use crate::plan::{FaultClass, NodeId, Plan};
+use crate::record::{DiskLoss, FeedEvent, IdVersion, NodeState, Phase, RunEvent};
+
+/// Formats an event as one line that starts with its simulated time in seconds.
+#[must_use]
+pub fn format_event_line(at_us: u64, event: &RunEvent, plan: &Plan, names: &ClusterNames) -> String {
+    let text = describe_event(event, plan, names);
+    let text = match event {
+        RunEvent::PhaseStarted(_) => format!("== {text} =="),
+        RunEvent::RequestCompleted { .. } | RunEvent::RedisRequestCompleted { .. } => format!("  {text}"),
+        _ => text,
+    };
+    format!("{:>12.6}  {text}", at_us as f64 / 1e6)
+}
+
+/// Describes an event, without its time.
+pub(crate) fn describe_event(happening: &RunEvent, plan: &Plan, names: &ClusterNames) -> String {
+    let node = |id: &NodeId| names.node_name(*id);
+    match happening {
+        RunEvent::PhaseStarted(phase) => phase_name(*phase).to_owned(),
+        RunEvent::RequestSent { operation, is_retry, presented_id } => {
+            let call = describe_request(*operation, *is_retry, plan.operations.get(*operation));
+            if *presented_id == IdVersion::Original {
+                call
+            } else {
+                format!("{call}, presenting {presented_id}")
+            }
+        }
+        RunEvent::RequestCompleted { operation, is_retry, result } => {
+            let call = describe_request_briefly(*operation, *is_retry, plan.operations.get(*operation));
+            format!("{call}: {}", describe_result(result, names))
+        }
+        RunEvent::RedisRequestSent(request) => format!(
+            "Redis request {} to {} on connection {}: {:?} on {:?}",
+            request.id,
+            node(&request.node),
+            request.connection,
+            request.command,
+            request.key
+        ),
+        RunEvent::RedisRequestCompleted { id, reply } => format!("Redis request {id}: {reply:?}"),
+        RunEvent::NodeStateChanged { node: id, state } => {
+            format!("{} {}", node(id), describe_node_state(*state))
+        }
+        RunEvent::DiskDataLost { node: id, loss } => {
+            format!("{} lost {}", node(id), describe_disk_loss(*loss))
+        }
+        RunEvent::HandoverCompleted { node: id } => {
+            format!("{} reports that it has handed over all of its data", node(id))
+        }
+        RunEvent::FaultStarted { fault, class } => {
+            format!("fault {fault} begins: {}", describe_fault_by_index(*fault, *class, plan, names))
+        }
+        RunEvent::FaultObserved { fault, class } => {
+            format!("fault {fault} ({}) has had an effect", class.name())
+        }
+        RunEvent::FaultEnded { fault, class } => format!("fault {fault} ({}) ends", class.name()),
+        RunEvent::SessionProbed { node: id, session, observed, state_hash } => {
+            format!(
+                "{} stores {session} as: {} (state {state_hash:016x})",
+                node(id),
+                describe_session_state(observed)
+            )
+        }
+        RunEvent::ReceiptIssued { node: id, session, region, replicas } => {
+            let counted = pluralize(replicas.len() as u64, "replica");
+            format!(
+                "{} reports that the revocation of {session} is applied in {region} ({counted})",
+                node(id)
+            )
+        }
+        RunEvent::FreshnessReported { node: id, session, regions } => {
+            let details =
+                regions.iter().map(|known| format!("{} {:.3} s", known.region, known.as_of_us as f64 / 1e6));
+            format!(
+                "{} reports that its copy of {session} is current as of: {}",
+                node(id),
+                details.collect::<Vec<_>>().join(", ")
+            )
+        }
+        RunEvent::FeedEventReceived { region, partition, event } => {
+            let region = plan.shape.regions.get(*region).map_or("", |region| region.name.as_str());
+            let details = match event {
+                FeedEvent::AttributeWritten { operation, .. } => format!("the write of request {operation}"),
+                FeedEvent::Revoked { session } => format!("the revocation of {session}"),
+                FeedEvent::Missed => "missed events".to_owned(),
+            };
+            format!("the change feed in {region} reports {details} (partition {partition})")
+        }
+        RunEvent::NodeSampled { node: id, sample } => format!(
+            "{} sampled: {} records, {} bytes buffered, {} bytes deferred, clock {:+} ms, membership epoch \
+             {}",
+            node(id),
+            sample.records,
+            sample.buffered_bytes,
+            sample.deferred_bytes,
+            sample.clock_offset_ms,
+            sample.membership.0
+        ),
+        RunEvent::WriteStamped { node: id, replica, incarnation, partition, seq, hlc } => format!(
+            "{} (replica {replica}, incarnation {incarnation}) wrote entry {seq} of partition {partition} \
+             with timestamp {hlc}",
+            node(id)
+        ),
+        RunEvent::PoisonRejected { node: id } => format!("{} rejected an invalid log entry", node(id)),
+        RunEvent::PoisonSpread { node: id } => format!("an invalid log entry spread to {}", node(id)),
+        RunEvent::FencingFailed { node: id } => {
+            format!("{} should have been fenced, but was admitted or served a request", node(id))
+        }
+        RunEvent::WritesDeferred => {
+            "writes with future timestamps are deferred, so the run ends early".to_owned()
+        }
+        RunEvent::ViolationDetected { invariant, detail } => {
+            format!("{invariant}: {}", substitute_node_names(detail, names))
+        }
+    }
+}
+
+fn describe_fault_by_index(fault: usize, class: FaultClass, plan: &Plan, names: &ClusterNames) -> String {
+    let planned = plan.faults.get(fault);
+    planned.map_or_else(|| class.name().to_owned(), |planned| super::describe_fault(&planned.fault, names))
+}
+
+/// Returns the display name of a phase.
+pub(crate) fn phase_name(phase: Phase) -> &'static str {
+    match phase {
+        Phase::Chaos => "chaos",
+        Phase::Heal => "heal",
+        Phase::Liveness => "liveness",
+        Phase::Comparison => "comparison",
+    }
+}
+
+fn describe_node_state(state: NodeState) -> &'static str {
+    match state {
+        NodeState::Up => "is up",
+        NodeState::Unready => "is not ready",
+        NodeState::Down => "is down",
+        NodeState::Paused => "is paused",
+        NodeState::Exited => "was rejected by the cluster or shut itself down",
+        NodeState::Removed => "was removed",
+    }
+}
+
+fn describe_disk_loss(loss: DiskLoss) -> &'static str {
+    match loss {
+        DiskLoss::Unsynced => "its unsynced writes",
+        DiskLoss::OneRecord => "at most one record to disk corruption",
+        DiskLoss::All => "its disk",
+        DiskLoss::SinceBackup { .. } => "all writes since its disk was copied",
+    }
+}

@@ -1,0 +1,150 @@
+//! Formats planned requests as text.
+
+use super::format_duration_ms;
+use crate::plan::{Action, Consistency, Durability, IdChoice, PlannedOperation, TokenChoice};
+
+/// Describes a request with its client and all of its options. `planned` is `None` for requests of the
+/// liveness phase, which are not in the plan.
+pub(crate) fn describe_request(number: usize, is_retry: bool, planned: Option<&PlannedOperation>) -> String {
+    let named = request_label(number, is_retry);
+    planned.map_or_else(
+        || format!("{named} (liveness check)"),
+        |planned| format!("{named} by client {}: {}", planned.client, describe_operation(planned)),
+    )
+}
+
+/// Describes a request by only its number, action and session.
+pub(super) fn describe_request_briefly(
+    number: usize,
+    is_retry: bool,
+    planned: Option<&PlannedOperation>,
+) -> String {
+    let named = request_label(number, is_retry);
+    planned.map_or_else(
+        || format!("{named} (liveness check)"),
+        |planned| format!("{named} ({} on {})", describe_action(planned.action), planned.session),
+    )
+}
+
+fn request_label(number: usize, is_retry: bool) -> String {
+    format!("request {number}{}", if is_retry { " retry" } else { "" })
+}
+
+fn describe_operation(planned: &PlannedOperation) -> String {
+    let mut text = format!(
+        "{} on {}, {}",
+        describe_action(planned.action),
+        planned.session,
+        consistency_name(planned.consistency)
+    );
+    if let Some(durability) = durability_name(planned) {
+        text.push_str(&format!(", {durability}"));
+    }
+    text.push_str(&format!(", causal token: {}", token_choice_name(planned.token)));
+    match planned.shows {
+        IdChoice::Newest => text,
+        IdChoice::Before => text + ", using an earlier ID",
+        IdChoice::First => text + ", using the original ID",
+    }
+}
+
+/// Describes an action with its parameters, such as `set a1`.
+pub(crate) fn describe_action(action: Action) -> String {
+    match action {
+        Action::Create => "create".into(),
+        Action::Set { field } => format!("set a{field}"),
+        Action::Remove { field } => format!("remove a{field}"),
+        Action::Add { amount } => format!("add {amount} to the counter"),
+        Action::AddMember { member } => format!("add member m{member}"),
+        Action::RemoveMember { member } => format!("remove member m{member}"),
+        Action::Login { principal } => format!("log in p{principal}"),
+        Action::LogOutEverywhere { principal } => format!("global logout of p{principal}"),
+        Action::EndNamespace => "namespace logout".into(),
+        Action::Touch => "touch".into(),
+        Action::Rotate { grace_ms: 0 } => "rotate with no grace period".into(),
+        Action::Rotate { grace_ms } => {
+            format!("rotate with a {} grace period", format_duration_ms(grace_ms.into()))
+        }
+        Action::Revoke => "revoke".into(),
+        Action::Read => "read".into(),
+    }
+}
+
+/// Returns the display name of a consistency level.
+pub(crate) fn consistency_name(consistency: Consistency) -> &'static str {
+    match consistency {
+        Consistency::LocalOne => "local_one",
+        Consistency::LocalQuorum => "local_quorum",
+        Consistency::EachQuorum => "each_quorum",
+        Consistency::All => "all",
+    }
+}
+
+/// Returns the display name of a write's durability, or `None` for a read.
+pub(crate) fn durability_name(planned: &PlannedOperation) -> Option<&'static str> {
+    planned.action.is_write().then_some(match planned.durability {
+        Durability::Buffered => "buffered",
+        Durability::Synced => "synced",
+    })
+}
+
+/// Returns the display name of a request's choice of causal token.
+pub(crate) fn token_choice_name(token: TokenChoice) -> &'static str {
+    match token {
+        TokenChoice::None => "none",
+        TokenChoice::Own => "own",
+        TokenChoice::Newest => "newest",
+        TokenChoice::Forged => "forged",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::plan::SessionId;
+
+    fn planned_operation(action: Action) -> PlannedOperation {
+        PlannedOperation {
+            at_ms: 0,
+            client: 2,
+            session: SessionId(3),
+            action,
+            consistency: Consistency::LocalQuorum,
+            durability: Durability::Synced,
+            token: TokenChoice::Own,
+            shows: IdChoice::Newest,
+            repeated: false,
+            timeout_ms: 1,
+        }
+    }
+
+    #[test]
+    fn description_includes_all_request_options() {
+        let text = describe_request(5, true, Some(&planned_operation(Action::Set { field: 1 })));
+        assert_eq!(
+            text,
+            "request 5 retry by client 2: set a1 on session 3, local_quorum, synced, causal token: own"
+        );
+        let text = describe_request(6, false, Some(&planned_operation(Action::Read)));
+        assert_eq!(text, "request 6 by client 2: read on session 3, local_quorum, causal token: own");
+        let rotation = Action::Rotate { grace_ms: 1_500 };
+        let text = describe_request(
+            7,
+            false,
+            Some(&PlannedOperation { shows: IdChoice::Before, ..planned_operation(rotation) }),
+        );
+        assert!(
+            text.contains("rotate with a 1.5 s grace period") && text.ends_with("using an earlier ID"),
+            "{text}"
+        );
+    }
+
+    #[test]
+    fn describes_unplanned_request_as_liveness_check() {
+        assert_eq!(describe_request(70, false, None), "request 70 (liveness check)");
+        assert_eq!(
+            describe_request_briefly(5, false, Some(&planned_operation(Action::Revoke))),
+            "request 5 (revoke on session 3)"
+        );
+    }
+}

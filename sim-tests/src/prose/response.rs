@@ -1,0 +1,59 @@
+//! Formats request results, and the session states that replicas report.
+
+use super::ClusterNames;
+use crate::record::{IdVersion, ObservedContent, ObservedState, Rejection, RequestResult};
+
+/// Describes a request's result, including the node that responded if it is known.
+pub(crate) fn describe_result(result: &RequestResult, names: &ClusterNames) -> String {
+    match result {
+        RequestResult::Acknowledged { node } => format!("acknowledged by {}", names.node_name(*node)),
+        RequestResult::PartialSuccess { node } => {
+            format!("applied at {}, but too few replicas confirmed it", names.node_name(*node))
+        }
+        RequestResult::Read { node, observed: seen } => {
+            format!("{} returned: {}", names.node_name(*node), describe_session_state(seen))
+        }
+        RequestResult::Rejected(reason) => format!("rejected: {}", rejection_text(*reason)),
+        RequestResult::Unknown => "result unknown".to_owned(),
+    }
+}
+
+fn rejection_text(rejection: Rejection) -> &'static str {
+    match rejection {
+        Rejection::NotFound => "not found",
+        Rejection::Revoked => "revoked",
+        Rejection::Rotated => "the ID was replaced by a rotation",
+        Rejection::AlreadyRotated => "the ID was already rotated",
+        Rejection::AlreadyExists => "already exists",
+        Rejection::NotYet => "not yet replicated",
+        Rejection::Unavailable => "unavailable",
+        Rejection::Invalid => "invalid request",
+    }
+}
+
+/// Describes the state of a session as a replica reported it.
+pub(super) fn describe_session_state(state: &ObservedState) -> String {
+    match state {
+        ObservedState::Live(live) => format!("live, {}", describe_content(live)),
+        ObservedState::Revoked => "revoked".to_owned(),
+        ObservedState::Rotated => "rotated to a new ID".to_owned(),
+        ObservedState::Absent => "not found".to_owned(),
+        ObservedState::Partial => "incomplete record".to_owned(),
+    }
+}
+
+fn describe_content(content: &ObservedContent) -> String {
+    let attributes: Vec<String> =
+        content.attributes.iter().map(|(name, value)| format!("{name}={value}")).collect();
+    let members: Vec<&str> = content.members.iter().map(String::as_str).collect();
+    format!(
+        "{{{}}} counter={} set={{{}}} principal={}{}, expires at {} ms, absolute deadline {} ms",
+        attributes.join(" "),
+        content.counter,
+        members.join(" "),
+        content.principal.as_deref().unwrap_or("none"),
+        content.id.filter(|id| *id != IdVersion::Original).map_or(String::new(), |id| format!(", {id}")),
+        content.expires_at_ms,
+        content.absolute_deadline_ms
+    )
+}

@@ -1,0 +1,60 @@
+//! A recorder that all hosts of a simulation share, together with the current simulated time.
+
+use std::hash::Hash;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use parking_lot::Mutex;
+
+use super::{Recorder, RunEvent, RunOutcome};
+
+/// A cloneable handle to a run's recorder, for use by all simulated hosts.
+///
+/// Hosts run one after another, and each runs through the same tick. All events within a tick are recorded
+/// with the tick's start time, so recorded time never goes backward.
+#[derive(Clone)]
+pub(crate) struct SharedRecorder {
+    recorder: Arc<Mutex<Option<Recorder>>>,
+    now_us: Arc<AtomicU64>,
+}
+
+impl SharedRecorder {
+    pub(crate) fn new(recorder: Recorder) -> Self {
+        Self { recorder: Arc::new(Mutex::new(Some(recorder))), now_us: Arc::default() }
+    }
+
+    /// Returns the start time of the current tick, in microseconds since the start of the simulation.
+    pub(crate) fn now_us(&self) -> u64 {
+        self.now_us.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_now_us(&self, now_us: u64) {
+        self.now_us.store(now_us, Ordering::Relaxed);
+    }
+
+    /// Records an event at the current tick. Does nothing once the recording has finished.
+    pub(crate) fn record(&self, event: RunEvent) {
+        if let Some(recorder) = self.recorder.lock().as_mut() {
+            recorder.record(self.now_us(), event);
+        }
+    }
+
+    /// Adds a low-level detail to the trace hash, without checking it against the invariants.
+    pub(crate) fn trace(&self, detail: &impl Hash) {
+        if let Some(recorder) = self.recorder.lock().as_mut() {
+            recorder.trace(self.now_us(), detail);
+        }
+    }
+
+    /// Returns whether an invariant has been violated, in which case the run can stop.
+    pub(crate) fn has_violation(&self) -> bool {
+        self.recorder.lock().as_ref().is_some_and(Recorder::has_violation)
+    }
+
+    /// Ends the recording and returns the run's outcome, or `None` if the recording has already ended. Later
+    /// events are discarded.
+    pub(crate) fn finish(&self) -> Option<RunOutcome> {
+        let recorder = self.recorder.lock().take()?;
+        Some(recorder.finish(self.now_us()))
+    }
+}

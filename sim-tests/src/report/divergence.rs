@@ -1,0 +1,161 @@
+//! Computes how many distinct digests the replicas of each partition had over time.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::time::{TimeScale, format_time_us};
+use crate::plan::NodeId;
+use crate::record::{NodeState, RunEvent, RunOutcome};
+
+/// The maximum number of cells in the heat map, which keeps the page small.
+const CELLS_MAX: usize = 12_000;
+const COLUMNS_MAX: usize = 480;
+
+/// The highest number of distinct digests that each partition had during a time span.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct DivergenceColumn {
+    pub(super) from_us: u64,
+    pub(super) to_us: u64,
+    /// The number of distinct digests, indexed by partition.
+    pub(super) digest_counts: Vec<u8>,
+}
+
+impl DivergenceColumn {
+    /// Returns the number of partitions whose replicas differ.
+    pub(super) fn diverged_partition_count(&self) -> usize {
+        self.digest_counts.iter().filter(|count| **count > 1).count()
+    }
+
+    /// Returns the tooltip text, which gives the time span and the extent of the divergence.
+    pub(super) fn tooltip(&self) -> String {
+        let from = format_time_us(self.from_us);
+        let to = format_time_us(self.to_us);
+        let partition_count = self.digest_counts.len();
+        let versions_max = self.digest_counts.iter().max().copied().unwrap_or(0);
+        match self.diverged_partition_count() {
+            0 => format!("from {from} to {to}: all replicas are in sync"),
+            diverged => {
+                format!(
+                    "from {from} to {to}: {diverged} of {partition_count} partitions diverged, with up to {versions_max} \
+                    versions each"
+                )
+            }
+        }
+    }
+}
+
+/// Builds the divergence columns from a run's node samples, and merges adjacent columns that are equal. Only
+/// the latest digests of running nodes are compared.
+pub(super) fn collect_columns(
+    outcome: &RunOutcome,
+    partitions: usize,
+    scale: TimeScale,
+) -> Vec<DivergenceColumn> {
+    let columns_max = COLUMNS_MAX.min(CELLS_MAX / partitions.max(1)).max(1) as u64;
+    let mut latest_digests: BTreeMap<NodeId, &BTreeMap<u16, u128>> = BTreeMap::new();
+    let mut stopped_nodes: BTreeSet<NodeId> = BTreeSet::new();
+    let mut columns: Vec<DivergenceColumn> = Vec::new();
+    let mut index = 0;
+    while let Some((at_us, _)) = outcome.timeline.get(index) {
+        // Apply all events with the same timestamp together, so that a partly applied round of samples does
+        // not look like divergence.
+        let batch_len =
+            outcome.timeline[index..].iter().take_while(|(other_us, _)| other_us == at_us).count();
+        let mut has_new_digests = false;
+        for (_, event) in &outcome.timeline[index..index + batch_len] {
+            has_new_digests |= apply_event(event, &mut latest_digests, &mut stopped_nodes);
+        }
+        index += batch_len;
+        if has_new_digests {
+            let slot = scale.position_ppm(*at_us) * columns_max / 1_000_000;
+            append_or_merge_column(
+                &mut columns,
+                *at_us,
+                count_distinct_digests(&latest_digests, partitions),
+                |from_us| scale.position_ppm(from_us) * columns_max / 1_000_000 == slot,
+            );
+        }
+    }
+    if let Some(last) = columns.last_mut() {
+        last.to_us = outcome.simulated_us.max(last.from_us);
+    }
+    columns
+}
+
+/// Updates the latest digests and the set of stopped nodes. Returns whether the event stored or removed a
+/// node's digests.
+fn apply_event<'a>(
+    event: &'a RunEvent,
+    latest_digests: &mut BTreeMap<NodeId, &'a BTreeMap<u16, u128>>,
+    stopped_nodes: &mut BTreeSet<NodeId>,
+) -> bool {
+    match event {
+        RunEvent::NodeSampled { node, sample } if !stopped_nodes.contains(node) => {
+            latest_digests.insert(*node, &sample.digests);
+            true
+        }
+        RunEvent::NodeStateChanged {
+            node,
+            state: NodeState::Up | NodeState::Unready | NodeState::Paused,
+        } => {
+            stopped_nodes.remove(node);
+            false
+        }
+        RunEvent::NodeStateChanged { node, .. } => {
+            stopped_nodes.insert(*node);
+            latest_digests.remove(node).is_some()
+        }
+        _ => false,
+    }
+}
+
+fn count_distinct_digests(
+    latest_digests: &BTreeMap<NodeId, &BTreeMap<u16, u128>>,
+    partitions: usize,
+) -> Vec<u8> {
+    let mut digest_sets: Vec<BTreeSet<u128>> = vec![BTreeSet::new(); partitions];
+    for (partition, digest) in latest_digests.values().flat_map(|digests| digests.iter()) {
+        if let Some(digest_sets) = digest_sets.get_mut(usize::from(*partition)) {
+            digest_sets.insert(*digest);
+        }
+    }
+    digest_sets.iter().map(|digest_sets| u8::try_from(digest_sets.len()).unwrap_or(u8::MAX)).collect()
+}
+
+/// Appends a column, or extends the last column if its counts are equal or it is too narrow to display
+/// separately. A merged column keeps the higher count of each partition.
+fn append_or_merge_column(
+    columns: &mut Vec<DivergenceColumn>,
+    at_us: u64,
+    digest_counts: Vec<u8>,
+    is_in_same_slot: impl Fn(u64) -> bool,
+) {
+    if let Some(last) = columns.last_mut() {
+        last.to_us = at_us;
+        if last.digest_counts == digest_counts {
+            return;
+        }
+        if is_in_same_slot(last.from_us) {
+            for (worst, current) in last.digest_counts.iter_mut().zip(digest_counts) {
+                *worst = current.max(*worst);
+            }
+            return;
+        }
+    }
+    columns.push(DivergenceColumn { from_us: at_us, to_us: at_us, digest_counts });
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{DivergenceColumn, append_or_merge_column};
+
+    #[test]
+    fn merges_equal_or_close_columns_and_keeps_highest_counts() {
+        let mut columns = Vec::new();
+        append_or_merge_column(&mut columns, 0, vec![1, 1], |_| false);
+        append_or_merge_column(&mut columns, 5, vec![1, 1], |_| false);
+        append_or_merge_column(&mut columns, 7, vec![2, 1], |_| false);
+        append_or_merge_column(&mut columns, 8, vec![1, 3], |_| true);
+        let worst = DivergenceColumn { from_us: 7, to_us: 8, digest_counts: vec![2, 3] };
+        assert_eq!(columns, [DivergenceColumn { from_us: 0, to_us: 7, digest_counts: vec![1, 1] }, worst]);
+    }
+}

@@ -1,0 +1,98 @@
+//! Draws replica divergence over time: how many partitions have diverged, and which ones.
+
+use super::canvas::{BarStyle, Canvas, RowLabel};
+use super::divergence::{DivergenceColumn, collect_columns};
+use crate::plan::Plan;
+use crate::record::RunOutcome;
+
+const SUMMARY_HEIGHT_PX: u32 = 34;
+
+/// Draws a bar chart of the number of diverged partitions, and below it a heat map with one line per
+/// partition.
+pub(super) fn draw(canvas: &mut Canvas, plan: &Plan, outcome: &RunOutcome) {
+    let partitions = plan.shape.partition_count as usize;
+    let columns = collect_columns(outcome, partitions, canvas.scale);
+    canvas.add_heading("Replica divergence");
+    if columns.is_empty() {
+        canvas.add_row(18, &RowLabel { text: "not sampled", ..RowLabel::default() });
+        return;
+    }
+    draw_summary(canvas, &columns, partitions);
+    canvas.add_gap(4);
+    draw_heat_map(canvas, &columns, partitions);
+}
+
+fn draw_summary(canvas: &mut Canvas, columns: &[DivergenceColumn], partitions: usize) {
+    let diverged_max = columns.iter().map(DivergenceColumn::diverged_partition_count).max().unwrap_or(0);
+    let aside = format!("peak {diverged_max} of {partitions}");
+    let label = RowLabel { text: "diverged partitions", secondary_text: &aside, ..RowLabel::default() };
+    let top = canvas.add_row(SUMMARY_HEIGHT_PX, &label);
+    let bottom = top + SUMMARY_HEIGHT_PX;
+    canvas.push_svg(format_args!(
+        "<line class=\"whole\" x1=\"0\" x2=\"100%\" y1=\"{bottom}\" y2=\"{bottom}\"/>"
+    ));
+    for column in columns {
+        let bar_height =
+            column.diverged_partition_count() * (SUMMARY_HEIGHT_PX as usize - 2) / partitions.max(1);
+        let bar_height = u32::try_from(bar_height).unwrap_or(SUMMARY_HEIGHT_PX);
+        let (class, height) = if column.diverged_partition_count() == 0 {
+            ("equal", 3)
+        } else {
+            ("differing", bar_height.max(5))
+        };
+        let title = column.tooltip();
+        let caption = if column.diverged_partition_count() == 0 { "in sync" } else { "" };
+        let span = (column.from_us, column.to_us);
+        canvas.draw_bar(span, (bottom - height, height), &BarStyle { class, text: "", tooltip: &title });
+        if canvas.scale.label_fits(span.0, span.1, caption) {
+            let x = canvas.scale.x_percent(span.0);
+            let y = bottom - 7;
+            canvas.push_svg(format_args!(
+                "<text class=\"quiet\" x=\"{x}\" dx=\"5\" y=\"{y}\">{caption}</text>"
+            ));
+        }
+    }
+}
+
+/// Draws the heat map as a nested SVG that stretches with the timeline. It has one path per number of
+/// distinct digests.
+fn draw_heat_map(canvas: &mut Canvas, columns: &[DivergenceColumn], partitions: usize) {
+    let row_px = u32::try_from(160 / partitions.max(1)).unwrap_or(1).clamp(2, 10);
+    let height = row_px * u32::try_from(partitions).unwrap_or(1);
+    let aside = if partitions > 1 { format!("0 to {}", partitions - 1) } else { "0".into() };
+    let label = RowLabel { text: "by partition", secondary_text: &aside, ..RowLabel::default() };
+    let top = canvas.add_row(height.max(18), &label);
+    canvas.push_svg(format_args!(
+        "<svg x=\"0\" y=\"{top}\" width=\"100%\" height=\"{height}\" viewBox=\"0 0 100000 {partitions}\" preserveAspectRatio=\"none\">"
+    ));
+    for (digest_count, class) in [(1, "d1"), (2, "d2"), (3, "d3"), (4, "d4")] {
+        let path = heat_map_path(canvas, columns, digest_count);
+        if !path.is_empty() {
+            canvas.push_svg(format_args!("<path class=\"{class}\" d=\"{path}\"/>"));
+        }
+    }
+    canvas.push_svg("</svg>");
+}
+
+/// Returns the SVG path data for all cells with `digest_count` distinct digests, where 4 means 4 or more.
+fn heat_map_path(canvas: &Canvas, columns: &[DivergenceColumn], digest_count: u8) -> String {
+    let mut path = String::new();
+    let partitions = columns.first().map_or(0, |column| column.digest_counts.len());
+    for partition in 0..partitions {
+        let has_digest_count = |column: &DivergenceColumn| {
+            column.digest_counts.get(partition).map(|count| (*count).min(4)) == Some(digest_count)
+        };
+        let mut rest = columns;
+        while let Some(first) = rest.iter().position(has_digest_count) {
+            // Merge adjacent cells into one rectangle to keep the path short.
+            let run_length = rest[first..].iter().take_while(|column| has_digest_count(column)).count();
+            let from = &rest[first];
+            let to = &rest[first + run_length - 1];
+            let left = canvas.scale.position_ppm(from.from_us) / 10;
+            let width = (canvas.scale.position_ppm(to.to_us) / 10).saturating_sub(left).max(100);
+            path.push_str(&format!("M{left} {partition}h{width}v1h-{width}z"));
+            rest = &rest[first + run_length..];
+        }
+    }
+    path
+}

@@ -1,0 +1,47 @@
+//! The parts of a report that differ for drills: the heading, the summary of all runs, and the time origin.
+
+use super::escape::HtmlEscaped;
+use crate::plan::Plan;
+use crate::record::{Phase, RunEvent, RunOutcome};
+
+/// The name and the overall verdict of a drill, for display in its report.
+#[derive(Clone, Copy, Debug)]
+pub struct DrillSummary<'a> {
+    /// The drill's name, as set in its file.
+    pub name: &'a str,
+    /// The combined results of all runs, in the lines that the CLI prints.
+    pub verdict_lines: &'a [String],
+}
+
+impl DrillSummary<'_> {
+    pub(super) fn render_section(&self) -> String {
+        let lines: Vec<String> =
+            self.verdict_lines.iter().map(|line| HtmlEscaped(line).to_string()).collect();
+        format!("<section>\n<h2>All runs</h2>\n<pre>{}</pre>\n</section>\n", lines.join("\n"))
+    }
+}
+
+/// Returns the page's heading and the small line above it.
+pub(super) fn heading_and_kicker(plan: &Plan, drill: Option<&DrillSummary<'_>>) -> (String, String) {
+    let seed = format!("Seed {}", plan.seed);
+    match drill {
+        Some(drill) => (drill.name.to_owned(), format!("drill · {}", seed.to_lowercase())),
+        None => (seed, "simulated run".to_owned()),
+    }
+}
+
+/// Returns a copy of `outcome` whose times count from the start of the workload, like the times in a drill
+/// file. Events during cluster startup move to time 0.
+pub(super) fn rebase_to_workload_start(outcome: &RunOutcome) -> RunOutcome {
+    let is_chaos_start = |(_, event): &&(u64, RunEvent)| *event == RunEvent::PhaseStarted(Phase::Chaos);
+    let start_us = outcome.timeline.iter().find(is_chaos_start).map_or(0, |(at_us, _)| *at_us);
+    let mut outcome = outcome.clone();
+    outcome.simulated_us = outcome.simulated_us.saturating_sub(start_us);
+    for (at_us, _) in &mut outcome.timeline {
+        *at_us = at_us.saturating_sub(start_us);
+    }
+    if let Some(violation) = &mut outcome.violation {
+        violation.at_us = violation.at_us.saturating_sub(start_us);
+    }
+    outcome
+}

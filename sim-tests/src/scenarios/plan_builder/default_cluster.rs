@@ -1,0 +1,55 @@
+//! The default cluster on which scenarios run.
+
+use sojourn_node::env::{Rng, StdRng};
+
+use crate::plan::{ClusterShape, LatencyRange, Level, RegionShape};
+
+/// The time limit for the replicas to converge after a scenario's faults end.
+pub(super) const CONVERGE_MS_MAX: u64 = 60_000;
+
+const REGION_NAMES: [&str; 3] = ["eu", "us", "ap"];
+const NODES_PER_REGION: u16 = 3;
+const CLOCK_OFFSET_MS_MAX: u64 = 500;
+const HOUR_MS: u64 = 3_600_000;
+
+/// Returns a three-region cluster with random clock offsets. At the full level, regions have two nodes
+/// instead of three, because whole nodes are slow to simulate.
+pub(super) fn default_shape(rng: &mut StdRng, level: Level) -> ClusterShape {
+    let nodes = match level {
+        Level::Core => NODES_PER_REGION,
+        Level::Full => 2,
+    };
+    // Each clock is within half of the limit from true time, so any two clocks are within the limit.
+    let half_offset_ms = (CLOCK_OFFSET_MS_MAX / 2) as i64;
+    ClusterShape {
+        regions: REGION_NAMES.iter().map(|name| RegionShape { name: (*name).to_owned(), nodes }).collect(),
+        replicas_per_region: u32::from(nodes),
+        partition_count: 4,
+        lan: LatencyRange { us_min: 100, us_max: 500 },
+        wan: LatencyRange { us_min: 20_000, us_max: 60_000 },
+        sessions: 0,
+        clients: 6,
+        idle_timeout_ms: 30 * 60_000,
+        absolute_timeout_ms: 12 * HOUR_MS,
+        clock_offsets_ms: REGION_NAMES
+            .iter()
+            .flat_map(|_| 0..nodes)
+            .map(|_| rng.random_range(-half_offset_ms..=half_offset_ms))
+            .collect(),
+        clock_offset_ms_max: CLOCK_OFFSET_MS_MAX,
+        sync_interval_ms: 50,
+        checkpoint_interval_ms: 2_000,
+        sweep_interval_ms: 5_000,
+        removal_margin_ms: 60_000,
+        log_disk_bytes_max: 64 << 20,
+        block_bytes_max: 16 << 10,
+        cache_bytes_max: 64 << 20,
+        buffer_bytes_max: 16 << 20,
+        sync_us: LatencyRange { us_min: 100, us_max: 2_000 },
+        snapshot_entries: None,
+        transfer_chunk_bytes_max: None,
+        sessions_max: None,
+        is_founder_alone: false,
+        redis_browsers: 0,
+    }
+}

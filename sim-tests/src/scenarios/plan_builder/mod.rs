@@ -1,0 +1,265 @@
+//! The builder API in which scenarios are written.
+
+mod default_cluster;
+mod workload;
+
+use std::ops::Range;
+
+use sojourn_node::env::{Rng, SeedableRng, StdRng};
+
+use crate::plan::{
+    Action, ClusterShape, Consistency, Durability, Fault, IdChoice, Level, NodeId, PLAN_VERSION,
+    PartitionMode, Plan, PlannedFault, PlannedOperation, SessionId, TokenChoice,
+};
+
+/// The default duration of a scenario's chaos phase.
+const CHAOS_DURATION_S: u64 = 60;
+
+/// Builds a scenario's plan, using a seeded random number generator for its times and targets.
+pub(super) struct PlanBuilder {
+    rng: StdRng,
+    plan: Plan,
+}
+
+impl PlanBuilder {
+    /// Starts a plan with the default three-region cluster, and no requests or faults.
+    pub(super) fn new(name: &str, seed: u64, level: Level) -> Self {
+        // Mix in the name, so that different scenarios make different random choices for the same seed.
+        let mut rng = StdRng::seed_from_u64(seed ^ xxhash_rust::xxh3::xxh3_64(name.as_bytes()));
+        let shape = default_cluster::default_shape(&mut rng, level);
+        let plan = Plan {
+            version: PLAN_VERSION,
+            seed,
+            level,
+            scenario: Some(name.to_owned()),
+            shape,
+            chaos_ms: CHAOS_DURATION_S * 1_000,
+            converge_ms_max: default_cluster::CONVERGE_MS_MAX,
+            operations: Vec::new(),
+            faults: Vec::new(),
+        };
+        Self { rng, plan }
+    }
+
+    /// Returns the cluster's shape and settings for modification.
+    pub(super) fn shape_mut(&mut self) -> &mut ClusterShape {
+        &mut self.plan.shape
+    }
+
+    /// Reduces the cluster to two regions. The first has `nodes` nodes, and the second has one.
+    pub(super) fn use_one_main_region(&mut self, nodes: u16, replicas: u32) {
+        let shape = self.shape_mut();
+        shape.regions.truncate(2);
+        shape.regions[0].nodes = nodes;
+        shape.regions[1].nodes = 1;
+        shape.replicas_per_region = replicas;
+        shape.clock_offsets_ms.truncate(usize::from(nodes) + 1);
+    }
+
+    /// Makes the replication logs so small that a returning node needs a state transfer.
+    pub(super) fn use_short_logs(&mut self) {
+        let shape = self.shape_mut();
+        shape.block_bytes_max = 1 << 10;
+        shape.log_disk_bytes_max = 4 << 10;
+    }
+
+    /// Returns a random number in `range`, or the start of the range if it is empty.
+    pub(super) fn random_in_range(&mut self, range: Range<u64>) -> u64 {
+        if range.is_empty() { range.start } else { self.rng.random_range(range) }
+    }
+
+    /// Returns one of the two values at random.
+    pub(super) fn pick_either<T>(&mut self, first: T, second: T) -> T {
+        if self.random_in_range(0..2) == 0 { first } else { second }
+    }
+
+    /// Chooses at random whether a network partition drops or delays messages.
+    pub(super) fn random_partition_mode(&mut self) -> PartitionMode {
+        self.pick_either(PartitionMode::Drop, PartitionMode::Hold)
+    }
+
+    /// Returns the index of a random region.
+    pub(super) fn random_region(&mut self) -> u16 {
+        self.random_in_range(0..self.plan.shape.regions.len() as u64) as u16
+    }
+
+    /// Returns the index of a random region other than `region`.
+    pub(super) fn random_other_region(&mut self, region: u16) -> u16 {
+        let regions = self.plan.shape.regions.len() as u16;
+        (region + 1 + self.random_in_range(0..u64::from(regions) - 1) as u16) % regions
+    }
+
+    /// Returns a random node from the initial cluster.
+    pub(super) fn random_node(&mut self) -> NodeId {
+        NodeId(self.random_in_range(0..u64::from(self.plan.shape.node_count())) as u16)
+    }
+
+    /// Iterates over the initial nodes of a region.
+    pub(super) fn nodes_in_region(&self, region: u16) -> impl Iterator<Item = NodeId> + '_ {
+        self.plan
+            .shape
+            .nodes_with_regions()
+            .filter(move |(_, node_region)| *node_region == usize::from(region))
+            .map(|(node, _)| node)
+    }
+
+    /// Returns the index of the region that contains `node`.
+    pub(super) fn region_of(&self, node: NodeId) -> u16 {
+        let found = self.plan.shape.nodes_with_regions().find(|(candidate, _)| *candidate == node);
+        found.map_or(0, |(_, region)| region as u16)
+    }
+
+    /// Returns a random node in `region`.
+    pub(super) fn random_node_in(&mut self, region: u16) -> NodeId {
+        let nodes: Vec<NodeId> = self.nodes_in_region(region).collect();
+        nodes[self.random_in_range(0..nodes.len() as u64) as usize]
+    }
+
+    /// Returns all initial nodes in random order.
+    pub(super) fn shuffled_nodes(&mut self) -> Vec<NodeId> {
+        let mut nodes: Vec<NodeId> = self.plan.shape.nodes_with_regions().map(|(node, _)| node).collect();
+        for last in (1..nodes.len()).rev() {
+            let other = self.random_in_range(0..last as u64 + 1) as usize;
+            nodes.swap(last, other);
+        }
+        nodes
+    }
+
+    /// Returns a random client in `region`.
+    pub(super) fn random_client_in(&mut self, region: u16) -> u16 {
+        let regions = self.plan.shape.regions.len() as u16;
+        // Clients are assigned to regions round-robin: client `c` is in region `c % regions`.
+        let clients_in_region = (self.plan.shape.clients.saturating_sub(region + 1) / regions) + 1;
+        region + regions * self.random_in_range(0..u64::from(clients_in_region)) as u16
+    }
+
+    /// Stalls the messages from a random node in `from_region` to a random node in `to_region`, between the
+    /// given times.
+    pub(super) fn stall_random_link(
+        &mut self,
+        from_region: u16,
+        to_region: u16,
+        from_ms: u64,
+        until_ms: u64,
+    ) {
+        let from = self.random_node_in(from_region);
+        let to = self.random_node_in(to_region);
+        self.at_ms(from_ms).until_ms(until_ms).inject_fault(Fault::Clog { from, to });
+    }
+
+    /// Starts a step at a random time within the given range of seconds.
+    pub(super) fn at_random_s(&mut self, seconds: Range<u64>) -> StepBuilder<'_> {
+        let at_ms = self.random_in_range(seconds.start * 1_000..seconds.end * 1_000);
+        self.at_ms(at_ms)
+    }
+
+    /// Starts a step at a fixed time, measured from the start of the chaos phase.
+    pub(super) fn at_ms(&mut self, at_ms: u64) -> StepBuilder<'_> {
+        StepBuilder { builder: self, at_ms, duration_ms: 0 }
+    }
+
+    /// Returns the finished plan, with its operations and faults sorted by time.
+    pub(super) fn build(mut self) -> Plan {
+        self.plan.operations.sort_by_key(|operation| operation.at_ms);
+        self.plan.faults.sort_by_key(|planned| planned.at_ms);
+        self.plan
+    }
+}
+
+/// A scenario step that has a start time. Its methods complete it as a fault or a request.
+pub(super) struct StepBuilder<'a> {
+    builder: &'a mut PlanBuilder,
+    at_ms: u64,
+    duration_ms: u64,
+}
+
+impl StepBuilder<'_> {
+    /// Sets the step's duration to a random value within the given range of seconds.
+    pub(super) fn for_random_s(mut self, seconds: Range<u64>) -> Self {
+        self.duration_ms = self.builder.random_in_range(seconds.start * 1_000..seconds.end * 1_000);
+        self
+    }
+
+    /// Sets the step's duration so that it ends at `end_ms`.
+    pub(super) fn until_ms(mut self, end_ms: u64) -> Self {
+        self.duration_ms = end_ms.saturating_sub(self.at_ms);
+        self
+    }
+
+    /// Adds a fault to the plan. The fault is shortened if it would outlast the chaos phase.
+    pub(super) fn inject_fault(self, fault: Fault) {
+        let remaining_ms = (self.builder.plan.chaos_ms - 1).saturating_sub(self.at_ms);
+        let lasts_ms = self.duration_ms.min(remaining_ms);
+        self.builder.plan.faults.push(PlannedFault { at_ms: self.at_ms, lasts_ms, fault });
+    }
+
+    /// Adds a synced `LOCAL_ONE` request that carries the client's own causal token.
+    pub(super) fn send_with_own_token(self, client: u16, session: SessionId, action: Action) {
+        self.add_operation(client, session, action, |operation| {
+            operation.durability = Durability::Synced;
+            operation.token = TokenChoice::Own;
+            operation.timeout_ms = 3_000;
+        });
+    }
+
+    /// Adds a request with the given consistency level and no causal token.
+    pub(super) fn send_with_consistency(
+        self,
+        client: u16,
+        session: SessionId,
+        action: Action,
+        consistency: Consistency,
+    ) {
+        self.add_operation(client, session, action, |operation| operation.consistency = consistency);
+    }
+
+    /// Adds a request that waits up to `timeout_ms` for all replicas.
+    pub(super) fn send_and_await_all_replicas(
+        self,
+        client: u16,
+        session: SessionId,
+        action: Action,
+        timeout_ms: u64,
+    ) {
+        self.add_operation(client, session, action, |operation| {
+            operation.consistency = Consistency::All;
+            operation.timeout_ms = timeout_ms;
+        });
+    }
+
+    /// Adds a read that presents the session's previous ID instead of its newest one.
+    pub(super) fn read_with_previous_id(self, client: u16, session: SessionId) {
+        self.add_operation(client, session, Action::Read, |operation| operation.shows = IdChoice::Before);
+    }
+
+    /// Adds a request that presents the session's original ID, with the newest causal token that any client
+    /// has received.
+    pub(super) fn send_with_original_id(self, client: u16, session: SessionId, action: Action) {
+        self.add_operation(client, session, action, |operation| {
+            (operation.token, operation.shows) = (TokenChoice::Newest, IdChoice::First)
+        });
+    }
+
+    fn add_operation(
+        self,
+        client: u16,
+        session: SessionId,
+        action: Action,
+        customize: impl FnOnce(&mut PlannedOperation),
+    ) {
+        let mut operation = PlannedOperation {
+            at_ms: self.at_ms,
+            client,
+            session,
+            action,
+            consistency: Consistency::LocalOne,
+            durability: Durability::Buffered,
+            token: TokenChoice::None,
+            shows: IdChoice::Newest,
+            repeated: false,
+            timeout_ms: 1_000,
+        };
+        customize(&mut operation);
+        self.builder.plan.operations.push(operation);
+    }
+}

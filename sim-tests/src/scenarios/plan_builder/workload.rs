@@ -1,0 +1,94 @@
+//! Adds sessions and a background workload to a scenario.
+
+use super::PlanBuilder;
+use crate::plan::{
+    Action, Consistency, Durability, IdChoice, Level, PlannedOperation, SessionId, TokenChoice,
+};
+
+/// The time by which a scenario's initial sessions are created.
+const CREATION_WINDOW_MS: u64 = 2_000;
+/// The start of the background workload. The initial sessions should exist by then.
+const WORKLOAD_START_MS: u64 = 4_000;
+const REQUEST_TIMEOUT_MS: u64 = 3_000;
+const ROTATION_GRACE_MS: u32 = 5_000;
+
+impl PlanBuilder {
+    /// Adds a session that a random client in `region` creates at the start of the run. The background
+    /// workload does not use this session.
+    pub(in crate::scenarios) fn create_session_in(&mut self, region: u16) -> SessionId {
+        let client = self.random_client_in(region);
+        let at_ms = self.random_in_range(0..CREATION_WINDOW_MS);
+        self.create_session_at(client, at_ms)
+    }
+
+    /// Adds random requests from all regions on a shared set of sessions, throughout the chaos phase. A few
+    /// of the requests are logouts.
+    pub(in crate::scenarios) fn add_background_workload(&mut self) {
+        let (sessions, request_count) = match self.plan.level {
+            Level::Core => (12, 150),
+            Level::Full => (8, 80),
+        };
+        let sessions: Vec<SessionId> =
+            (0..sessions).map(|_| self.create_session_in_random_region()).collect();
+        for _ in 0..request_count {
+            let at_ms = self.random_in_range(WORKLOAD_START_MS..self.plan.chaos_ms);
+            let index = self.random_in_range(0..sessions.len() as u64) as usize;
+            let call = self.random_operation(at_ms, sessions[index]);
+            self.plan.operations.push(call);
+        }
+    }
+
+    /// Like [`Self::create_session_in`], but in a random region.
+    pub(in crate::scenarios) fn create_session_in_random_region(&mut self) -> SessionId {
+        let region = self.random_region();
+        self.create_session_in(region)
+    }
+
+    /// Adds a session that `client` creates at `at_ms`.
+    pub(in crate::scenarios) fn create_session_at(&mut self, client: u16, at_ms: u64) -> SessionId {
+        let session = SessionId(self.plan.shape.sessions);
+        self.plan.shape.sessions += 1;
+        self.at_ms(at_ms).send_with_own_token(client, session, Action::Create);
+        session
+    }
+
+    fn random_operation(&mut self, at_ms: u64, session: SessionId) -> PlannedOperation {
+        let action = self.random_action();
+        PlannedOperation {
+            at_ms,
+            client: self.random_in_range(0..u64::from(self.plan.shape.clients)) as u16,
+            session,
+            action,
+            consistency: match self.random_in_range(0..10) {
+                0..5 => Consistency::LocalOne,
+                5..9 => Consistency::LocalQuorum,
+                _ => Consistency::EachQuorum,
+            },
+            durability: self.pick_either(Durability::Buffered, Durability::Synced),
+            token: match self.random_in_range(0..10) {
+                0..3 => TokenChoice::None,
+                3..8 => TokenChoice::Own,
+                _ => TokenChoice::Newest,
+            },
+            shows: IdChoice::Newest,
+            repeated: action.is_write() && self.random_in_range(0..10) == 0,
+            timeout_ms: REQUEST_TIMEOUT_MS,
+        }
+    }
+
+    fn random_action(&mut self) -> Action {
+        let operand = self.random_in_range(0..3) as u8;
+        match self.random_in_range(0..100) {
+            0..40 => Action::Read,
+            40..60 => Action::Set { field: operand },
+            60..65 => Action::Remove { field: operand },
+            65..75 => Action::Add { amount: i32::from(operand) + 1 },
+            75..83 => Action::AddMember { member: operand },
+            83..87 => Action::RemoveMember { member: operand },
+            87..92 => Action::Login { principal: operand },
+            92..96 => Action::Touch,
+            96..98 => Action::Rotate { grace_ms: self.pick_either(0, ROTATION_GRACE_MS) },
+            _ => Action::Revoke,
+        }
+    }
+}

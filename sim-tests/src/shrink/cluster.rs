@@ -1,0 +1,84 @@
+//! Shrinks a plan by removing regions, nodes, clients and sessions, and renumbers the remaining ones.
+
+use std::collections::BTreeMap;
+
+use super::Shrinker;
+use crate::plan::{NodeId, Plan, SessionId};
+use crate::plan_validation::renumber;
+
+pub(super) fn shrink_cluster(shrinker: &mut Shrinker<'_>) {
+    // Go from last to first, so that a removal does not renumber the entries that are still to be tried.
+    for region in (0..shrinker.smallest_plan.shape.regions.len()).rev() {
+        if shrinker.smallest_plan.shape.regions.len() > 1 {
+            shrinker.try_change(|plan| remove_region(plan, region));
+        }
+    }
+    for node in (0..shrinker.smallest_plan.shape.node_count()).rev() {
+        shrinker.try_change(|plan| remove_node(plan, NodeId(node)));
+    }
+    shrinker.try_change(trim_clients);
+    shrinker.try_change(compact_session_ids);
+}
+
+/// Removes a node and the faults that depend on it. Does nothing if the node is the only one in its region.
+fn remove_node(plan: &mut Plan, node: NodeId) {
+    let placed = plan.shape.nodes_with_regions().find(|(placed, _)| *placed == node);
+    let Some((_, region)) = placed.filter(|(_, region)| plan.shape.regions[*region].nodes > 1) else {
+        return;
+    };
+    plan.shape.regions[region].nodes -= 1;
+    renumber_after_removal(plan, node.0, 1, Some);
+}
+
+/// Removes a region, and the faults that depend on it or on its nodes. Clients keep their numbers, so they
+/// are redistributed over the remaining regions.
+fn remove_region(plan: &mut Plan, region: usize) {
+    let first: u16 = plan.shape.regions[..region].iter().map(|region| region.nodes).sum();
+    let removed = plan.shape.regions.remove(region);
+    renumber_after_removal(plan, first, removed.nodes, |index| match usize::from(index) {
+        index if index == region => None,
+        before if before < region => Some(index),
+        _ => Some(index - 1),
+    });
+}
+
+/// Drops the clock offsets of `count` nodes starting at `first`, and renumbers or drops the faults to match.
+/// `region` maps old region indexes to new ones.
+fn renumber_after_removal(plan: &mut Plan, first: u16, count: u16, region: impl Fn(u16) -> Option<u16>) {
+    let node = |id: NodeId| match id.0 {
+        number if number < first => Some(id),
+        number if number < first + count => None,
+        number => Some(NodeId(number - count)),
+    };
+    let offsets = plan.shape.clock_offsets_ms.len();
+    let (from, to) = (usize::from(first).min(offsets), usize::from(first + count).min(offsets));
+    plan.shape.clock_offsets_ms.drain(from..to);
+    plan.faults.retain_mut(|planned| match renumber(&planned.fault, node, &region) {
+        Some(fault) => {
+            planned.fault = fault;
+            true
+        }
+        None => false,
+    });
+    let nodes_max = plan.shape.regions.iter().map(|region| u32::from(region.nodes)).max().unwrap_or(1);
+    plan.shape.replicas_per_region = plan.shape.replicas_per_region.min(nodes_max);
+}
+
+/// Removes the clients after the last one that sends a request. Unused clients before it remain, because a
+/// client's number determines its region.
+fn trim_clients(plan: &mut Plan) {
+    let last = plan.operations.iter().map(|operation| operation.client).max().unwrap_or(0);
+    plan.shape.clients = last + 1;
+}
+
+fn compact_session_ids(plan: &mut Plan) {
+    let mut numbers: BTreeMap<SessionId, SessionId> =
+        plan.operations.iter().map(|operation| (operation.session, operation.session)).collect();
+    for (number, new) in (0..).zip(numbers.values_mut()) {
+        *new = SessionId(number);
+    }
+    for operation in &mut plan.operations {
+        operation.session = numbers[&operation.session];
+    }
+    plan.shape.sessions = numbers.len().max(1) as u32;
+}
