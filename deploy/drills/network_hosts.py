@@ -21,7 +21,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import TypeVar
 
-ROOT = Path(__file__).resolve().parent.parent
+ROOT = Path(__file__).resolve().parents[2]
 PAGES = sorted([*ROOT.glob("docs/*/*.md"), ROOT / "deploy/README.md"])
 INSIDE = "SOJOURN_DRILL_INSIDE"
 # The exit code if no network hosts can be made.
