@@ -2,6 +2,9 @@
 //!
 //! A [`plan`] describes the cluster, the workload and the faults. [`run`] executes a plan at the core level
 //! or the full level. At both levels, the same oracle and invariants check the [`record`] of events.
+//!
+//! A run depends only on its plan and seed, so every failure can be replayed. Start with `plan/mod.rs`, and then read
+//! `run.rs`.
 
 #[cfg(not(tokio_unstable))]
 compile_error!(

@@ -134,7 +134,7 @@ fn scenarios_are_listed() {
 #[cfg(not(feature = "planted-bugs"))]
 #[test]
 fn build_without_injected_bugs_prints_build_instructions() {
-    let message = refusal(&["plants"]);
+    let message = expect_usage_error(&["plants"]);
     assert!(message.contains("--features planted-bugs"), "{message}");
 }
 

@@ -1,5 +1,10 @@
 //! `sojourn bench`: measures throughput, latency and resource usage, with a bare tonic echo server and Redis
 //! as baselines.
+//!
+//! Results are compared with a baseline from the same run, because absolute numbers depend on the machine. [`soak`]
+//! is a separate command that checks a cluster for lost writes under load.
+//!
+//! Start with [`run`]. Each benchmark is a module of `benchmarks`.
 
 mod affinity;
 pub mod args;

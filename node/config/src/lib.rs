@@ -1,4 +1,9 @@
 //! The node's configuration file, which contains every limit and default and is validated at startup.
+//!
+//! Each subsystem defines its own section, and [`Config`] combines them. An unknown key or an out-of-range value is
+//! an error that names the setting.
+//!
+//! Start with [`Config::parse`].
 
 mod access;
 mod api;

@@ -1,4 +1,9 @@
 //! The gRPC front end: decodes requests, obtains their permits, passes them to the request service, and encodes responses.
+//!
+//! Session requests never bypass the request service, so limits, access control and auditing are the same as on the
+//! Redis port. The cluster, feed, export and token services and the metrics page are here too.
+//!
+//! Start with `services.rs`, which assembles the services, and then read `session_service.rs`.
 
 mod access;
 mod cluster_service;

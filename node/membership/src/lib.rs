@@ -11,6 +11,8 @@
 //! - `addresses`: nodes exchange their addresses directly, without waiting for a Raft commit.
 //! - `bootstrap`: ensures that a cluster is created only once.
 //! - `cluster_key`: checks that all nodes use the same cluster key.
+//!
+//! Start with `state/mod.rs`, and then read `start.rs`.
 
 mod abstention;
 mod addresses;

@@ -12,6 +12,8 @@
 //! | `keyspace`, `rules`, `discards` | Map keys to records, and apply the logout rules. |
 //! | `script` | Runs Lua scripts. |
 //! | `channels`, `events` | Implement pub/sub and keyspace notifications. |
+//!
+//! Start with `connection/mod.rs`, and then read `commands/table.rs`.
 
 mod address;
 mod channels;

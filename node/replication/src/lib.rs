@@ -8,6 +8,8 @@
 //! 3. Its whole record is transferred, if the log no longer contains the write.
 //!
 //! All paths end in the engine's CRDT merge, so none of them needs ordered or exactly-once delivery.
+//!
+//! Start with `core/mod.rs`.
 
 mod acks;
 pub mod batch;
