@@ -1,6 +1,6 @@
 //! The `sojourn` command-line tool.
 //!
-//! `args` defines the arguments, and [`run`] dispatches each command to its module. Simple commands are in
+//! `args` defines the arguments, and [`run_command`] dispatches each command to its module. Simple commands are in
 //! `commands`, and larger ones have their own directory. The binary also contains the server: when invoked under the
 //! name `sojournd`, it runs as a node, so `sojourn up` does not need a second binary.
 //!

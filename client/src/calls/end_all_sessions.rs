@@ -12,7 +12,7 @@ use crate::directory::DirectoryRpcClient;
 use crate::error::Error;
 use crate::model::{LoggedOut, Receipt, SessionId};
 
-/// A request that logs a principal out globally. Created by [`Client::revoke_all_sessions`].
+/// A request that logs a principal out globally. Created by [`Client::end_all_sessions`].
 #[must_use = "a request does nothing until it is awaited"]
 pub struct EndAllSessionsCall<'c> {
     client: &'c Client,

@@ -12,7 +12,7 @@ use crate::directory::DirectoryRpcClient;
 use crate::error::Error;
 use crate::model::{LoggedOut, Receipt};
 
-/// A request that revokes every session in a namespace. Created by [`Client::revoke_namespace`].
+/// A request that revokes every session in a namespace. Created by [`Client::end_namespace`].
 #[must_use = "a request does nothing until it is awaited"]
 pub struct EndNamespaceCall<'c> {
     client: &'c Client,

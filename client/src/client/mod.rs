@@ -141,7 +141,7 @@ impl Client {
     /// A plain `get` does **not** extend the idle timeout, so a session that is only read expires even while
     /// its user is active. Use [`GetCall::touch`] or [`Client::touch`] to keep it alive.
     ///
-    /// Fails with [`Error::NotFound`] if the session is unknown or expired, and with [`Error::RevokeResult`] if it
+    /// Fails with [`Error::NotFound`] if the session is unknown or expired, and with [`Error::Revoked`] if it
     /// was revoked.
     pub fn get(&self, namespace: &str, id: &SessionId) -> GetCall<'_> {
         GetCall::new(self, namespace, id)
@@ -199,8 +199,8 @@ impl Client {
         ReceiptCall::new(self, namespace, id, token)
     }
 
-    /// Like [`Client::receipt`], but for [`Client::end_session`], [`Client::revoke_all_sessions`] and
-    /// [`Client::revoke_namespace`].
+    /// Like [`Client::receipt`], but for [`Client::end_session`], [`Client::end_all_sessions`] and
+    /// [`Client::end_namespace`].
     pub fn principal_receipt(&self, token: &CausalToken) -> PrincipalReceiptCall<'_> {
         PrincipalReceiptCall::new(self, token)
     }

@@ -37,7 +37,7 @@ impl Routes {
         Self { table, nodes }
     }
 
-    /// Returns the index and connection pool of the node to try next. `Table::choose_node` explains the order.
+    /// Returns the index and connection pool of the node to try next. `RoutingTable::choose_node` explains the order.
     pub(super) fn choose_node(
         &self,
         target: RouteTarget,

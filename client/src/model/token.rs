@@ -12,7 +12,7 @@ use thiserror::Error;
 /// consistency across regions.
 ///
 /// Every session read and write returns one. A later request that passes it, in any region, sees at least
-/// that state or fails with [`Error::CausalTokenPending`](crate::Error::NotYet). The token is not a secret, and its text
+/// that state or fails with [`Error::NotYet`](crate::Error::NotYet). The token is not a secret, and its text
 /// form fits in a header or cookie.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CausalToken(Bytes);

@@ -4,7 +4,7 @@
 //!
 //! 1. the node caused the failure, and not the request (see [`AttemptError`]);
 //! 2. the maximum number of attempts has not been reached; and
-//! 3. the next attempt would start before the deadline (see [`Limits`] for both limits).
+//! 3. the next attempt would start before the deadline (see [`RetryLimits`] for both limits).
 //!
 //! Otherwise the request fails with the most informative error from all of its attempts.
 

@@ -117,7 +117,7 @@ impl CliError {
         Self::Rejected { reason, message }
     }
 
-    /// Returns the machine-readable reason for the JSON output, such as `TIMEOUT_ERROR_TEXT`.
+    /// Returns the machine-readable reason for the JSON output, such as `TIMED_OUT`.
     pub(crate) fn reason_code(&self) -> &str {
         match self {
             Self::Usage(_) => "USAGE",

@@ -4,9 +4,9 @@
 //! |---|---|
 //! | [`cluster`] | Finds and connects to a cluster, and runs a local one as child processes. |
 //! | [`wan`] | Proxies that add latency, bandwidth limits and network partitions between local regions. |
-//! | [`authority`], [`dev_ca`] | Issues certificates. |
+//! | [`certificate_authority`], [`dev_ca`] | Issues certificates. |
 //! | [`args`], [`error`], [`output`], [`progress`] | Common arguments, exit codes, and text or JSON output. |
-//! | [`private`] | Writes files that only their owner can read. |
+//! | [`private_files`] | Writes files that only their owner can read. |
 //! | [`host`] | The real clock, randomness and task spawning. |
 //!
 //! This code never runs in the simulator. It still uses the clock and spawns tasks only through `host`, so that the

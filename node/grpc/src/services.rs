@@ -64,7 +64,7 @@ pub struct ApiParts<'a> {
     pub serving: Arc<Readiness>,
     /// The signals that close streams during shutdown.
     pub endings: StreamShutdown,
-    /// The secret for [`crate::session::Key::global`], derived from the cluster key.
+    /// The secret for [`sojourn_model::session::Key::global`], derived from the cluster key.
     pub key_secret: [u8; 32],
     /// The keys that are used to hash session IDs.
     pub id_keys: IdKeys,

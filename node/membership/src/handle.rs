@@ -147,7 +147,7 @@ impl MembershipHandle {
         metrics.replication.unwrap_or_default().into_iter().map(lag).collect()
     }
 
-    /// Returns the gRPC service for other nodes. Each request must carry a [`crate::security::PeerIdentity`]
+    /// Returns the gRPC service for other nodes. Each request must carry a [`sojourn_base::security::PeerIdentity`]
     /// extension.
     #[must_use]
     pub fn service(&self) -> MembershipServiceServer<MembershipRpc> {

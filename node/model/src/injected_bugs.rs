@@ -1,8 +1,8 @@
 //! Deliberately injected bugs, which prove that the simulator can detect real ones.
 //!
-//! The bugs are compiled in only with the `planted-bugs` feature. Even then, a bug is inactive until a
+//! The bugs are compiled in only with the `injected-bugs` feature. Even then, a bug is inactive until a
 //! simulation activates it for its own thread. The check reads a thread-local variable, which pure modules
-//! are otherwise not allowed to do. Release builds contain no checks, because `planted!` expands to `false`
+//! are otherwise not allowed to do. Release builds contain no checks, because `injected_bug!` expands to `false`
 //! there.
 //!
 //! Each bug is a single condition on a code path that clients use, and models a mistake that a developer

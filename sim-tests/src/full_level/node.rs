@@ -98,7 +98,7 @@ impl SimNode {
             Ok(()) => ProcessState::Stopped,
             Err(error) => ProcessState::Failed(error.to_string()),
         };
-        // Never return. `World::apply_event` notices the new process state, and stops the host's other tasks.
+        // Never return. `World::step` notices the new process state, and stops the host's other tasks.
         std::future::pending::<()>().await;
     }
 

@@ -34,7 +34,7 @@ impl IdKeys {
         std::iter::once(&self.current).chain(&self.additional_keys)
     }
 
-    /// Returns the secrets for [`crate::session::Key::derive`]: the current key's secret, for new sessions,
+    /// Returns the secrets for [`sojourn_model::session::Key::derive`]: the current key's secret, for new sessions,
     /// and the secrets of the additional keys.
     #[must_use]
     pub fn session_secrets(&self) -> ([u8; 32], Vec<[u8; 32]>) {

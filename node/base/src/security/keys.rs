@@ -64,7 +64,7 @@ impl ClusterKey {
         Some(Self { bytes })
     }
 
-    /// Derives the secret with which [`crate::session::Key::derive`] hashes session IDs.
+    /// Derives the secret with which [`sojourn_model::session::Key::derive`] hashes session IDs.
     #[must_use]
     pub fn session_secret(&self) -> [u8; 32] {
         blake3::derive_key(SESSION_KEY_CONTEXT, &self.bytes)

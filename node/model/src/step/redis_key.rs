@@ -10,7 +10,7 @@ use crate::validate::limits::check_entry_counts;
 /// The revocation reason that is stored in the tombstone of a deleted Redis key.
 pub const REDIS_DELETE_REASON: &str = "redis.del";
 
-/// Applies a write to a Redis key. Returns [`StepError::RevokeResult`] if a delete or a newer generation has
+/// Applies a write to a Redis key. Returns [`StepError::Revoked`] if a delete or a newer generation has
 /// arrived since the writer read the key.
 pub(super) fn apply_key_write(
     state: Option<Session>,

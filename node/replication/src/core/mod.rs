@@ -2,23 +2,23 @@
 //! → effects.
 //!
 //! - A node immediately pushes its writes to the other replicas in its region, and to one relay in each other
-//!   region. The relay forwards them within its region ([`topology`]).
+//!   region. The relay forwards them within its region (`topology`).
 //! - Each peer's send buffer has a size limit. When the buffer is full, only the positions of new entries are
-//!   recorded, and the peer catches up from the log ([`link`]).
+//!   recorded, and the peer catches up from the log (`link`).
 //! - Revocations overtake a backlog (`priority`), and a neighbor's backlog throttles local writers
 //!   (`backpressure`).
 //! - Gossip compares version vectors with random peers, and sends them the entries that they lack, from any
-//!   origin ([`gossip`]).
-//! - A node that gains partitions reports when it has synced them ([`sync`]). A node that loses partitions
-//!   first hands over the data that only it has ([`handover`]).
+//!   origin (`gossip`).
+//! - A node that gains partitions reports when it has synced them (`sync`). A node that loses partitions
+//!   first hands over the data that only it has (`handover`).
 //! - Old incarnations of nodes are removed from the version vectors once all replicas have their writes
 //!   (`retire`).
-//! - Peers with equal version vectors compare digests, and repair the partitions that differ ([`digests`]).
+//! - Peers with equal version vectors compare digests, and repair the partitions that differ (`digests`).
 //! - A node reports its latest entries with each heartbeat, so that its peers can bound how stale they are
-//!   ([`staleness`]).
+//!   (`staleness`).
 //! - A node that has just started, was paused or has fallen behind does not serve its local data until it has
 //!   caught up (`readiness`).
-//! - The nodes of a region grant each other read leases, and agree on partition owners ([`lease`]).
+//! - The nodes of a region grant each other read leases, and agree on partition owners (`lease`).
 //! - If a peer needs entries that are no longer in the log, it is notified and requests a transfer of the
 //!   partition's records (`transfer`).
 //!

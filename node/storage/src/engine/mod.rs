@@ -6,8 +6,6 @@
 //!
 //! | module | responsibility |
 //! |---|---|
-//! | `step` | Applies a command to a state, producing a new state and a fragment (pure). |
-//! | `validate` | Checks user input and replicated state before anything changes (pure). |
 //! | `partition` | The in-memory state of one partition (pure). |
 //! | `write` | Executes local writes. |
 //! | `remote` | Applies log entries and states from other replicas. |

@@ -28,7 +28,7 @@ pub struct KeyCount {
 
 impl KeyService {
     /// Estimates the number of keys in the permit's namespace. The result is exact for up to
-    /// [`ESTIMATE_SAMPLE_RECORDS`] records in the region, and is otherwise extrapolated from a sample of
+    /// `ESTIMATE_SAMPLE_RECORDS` records in the region, and is otherwise extrapolated from a sample of
     /// whole partitions.
     pub async fn estimate_key_count(&self, permit: &Permit<'_>) -> Result<KeyCount, Failure> {
         permit.require_role(Role::Read)?;

@@ -1,7 +1,7 @@
 //! Releases partitions that have moved to other nodes, by deleting their records, log entries and metadata
 //! from memory and disk.
 //!
-//! Replication ([`crate::replication::core`]) releases a partition once every replica has reported that it
+//! Replication (`sojourn_replication::core`) releases a partition once every replica has reported that it
 //! has all of this node's writes, and a record-by-record comparison has confirmed that. A later layout may
 //! assign the partition to this node again at any time, even before the deletion finishes. That is safe for
 //! these reasons:
