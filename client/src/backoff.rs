@@ -3,7 +3,8 @@
 
 use std::time::Duration;
 
-/// Returns the delay before retry number `attempt`, counted from 1. `jitter` is a random number in `[0, 1)`.
+/// Returns the delay before a retry. `attempt` is 1 for the first retry, and `jitter` is a random number in
+/// `[0, 1)`.
 pub(crate) fn jittered_delay(attempt: u32, base_ms: u32, max_ms: u32, jitter: f64) -> Duration {
     let doubled = u64::from(base_ms) << attempt.saturating_sub(1).min(20);
     let ceiling_us = doubled.min(u64::from(max_ms)) * 1_000;

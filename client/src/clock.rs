@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use crate::runtime;
 
-/// The value of `cluster_time_at_start_ms` until a response has reported the cluster's time.
+/// The placeholder in `cluster_time_at_start_ms` until the first response reports the cluster's time.
 const NOT_SYNCED: u64 = 0;
 
 /// The cluster's wall clock, as last reported by a node and advanced with the local monotonic clock.
@@ -25,10 +25,12 @@ impl ClusterClock {
         Self { started_at: runtime::now(), cluster_time_at_start_ms: AtomicU64::new(NOT_SYNCED) }
     }
 
-    /// Sets the clock from the time in a response. Ignores 0, which nodes of earlier releases report.
+    /// Sets the clock to the time that a node reported in a response. Ignores 0, which nodes of earlier
+    /// releases report.
     ///
-    /// The reported time is assigned to `sent_at`, when the request was sent. The estimate is therefore ahead
-    /// by up to the request's latency and never behind, so sessions are touched early rather than late.
+    /// The clock assumes that the node read its time at `sent_at`, when the request was sent. The estimate is
+    /// therefore ahead by up to the request's latency and never behind, so sessions are touched early rather
+    /// than late.
     pub(crate) fn sync(&self, answered_at_ms: u64, sent_at: Instant) {
         if answered_at_ms > 0 {
             let started_at_ms = answered_at_ms.saturating_sub(self.elapsed_ms_at(sent_at));

@@ -20,7 +20,7 @@ type ClusterRpcClient = ClusterServiceClient<Channel>;
 
 impl Client {
     /// Returns the status of the node at `address` (`host:port`). With `include_digests`, the response
-    /// includes a digest of each partition that the node stores. The request is not retried.
+    /// includes a hash of the records in each partition that the node stores. The request is not retried.
     ///
     /// # Errors
     /// Fails if the node is unreachable or does not respond within `request_timeout_ms`.
@@ -76,8 +76,9 @@ impl Client {
         self.send_node_change(change, rpc).await
     }
 
-    /// Drains, returns, reweights or removes nodes. Repeating a change that is already applied is not an
-    /// error. Follow the resulting partition moves with [`Client::layout`].
+    /// Changes the membership: drains nodes, returns them to service, changes their weights or removes them.
+    /// Repeating a change that is already applied is not an error. Follow the resulting partition moves with
+    /// [`Client::layout`].
     ///
     /// # Errors
     /// Fails like [`Client::plan_node_change`]. The reason `NO_MAJORITY` means that too few Raft voters are
@@ -87,7 +88,8 @@ impl Client {
         self.send_node_change(change, rpc).await
     }
 
-    /// Sends a request about a membership change to each node in turn, until one gives a final response.
+    /// Sends a request that plans or applies a membership change. Tries each node in turn, until one succeeds
+    /// or returns an error that is not retryable.
     async fn send_node_change<T, F>(
         &self,
         change: &NodeChange,

@@ -17,15 +17,15 @@ pub enum ConfigError {
     Invalid {
         /// The name of the field, in [`ClientConfig`] or another configuration struct.
         field: &'static str,
-        /// What is wrong with the value, and what is allowed.
+        /// A message that describes what is wrong with the value, and which values are allowed.
         problem: String,
     },
     /// A file could not be read.
     #[error("cannot read {file}: {problem}")]
     File {
-        /// The file's path.
+        /// The path of the file that could not be read.
         file: String,
-        /// The cause, such as the operating system's error message.
+        /// The reason why the file could not be read, such as the operating system's error message.
         problem: String,
     },
 }
@@ -79,7 +79,8 @@ pub struct ClientConfig {
     pub tls: TlsConfig,
     /// The region whose nodes the client prefers. Default: the region of the first node that responds.
     pub region: Option<String>,
-    /// The number of streams kept open to each node in use, from 1 to 64. Default: 2.
+    /// The number of gRPC streams that the client keeps open to each node that it sends requests to, from 1
+    /// to 64. Default: 2.
     pub streams_per_node: usize,
     /// The timeout for a request, including retries, in milliseconds. Default: 5,000.
     pub request_timeout_ms: u32,
@@ -95,7 +96,8 @@ pub struct ClientConfig {
     pub backoff_base_ms: u32,
     /// The maximum retry backoff, in milliseconds. Default: 1,000.
     pub backoff_max_ms: u32,
-    /// The maximum number of requests in flight on one stream. Further requests wait. Default: 1,024.
+    /// The maximum number of requests in flight on one gRPC stream. Further requests wait until an earlier
+    /// one completes. Default: 1,024.
     pub in_flight_max: usize,
     /// The maximum size of one stream's send queue, in bytes. Requests that do not fit fail with
     /// [`Error::Overloaded`](crate::Error::Overloaded). Default: 16 MiB.
@@ -106,7 +108,8 @@ pub struct ClientConfig {
     pub call_bytes_max: usize,
     /// The maximum number of requests batched into one message. Default: 256.
     pub batch_calls_max: usize,
-    /// The maximum size of a batch, in bytes. A larger request is sent on its own. Default: 256 KiB.
+    /// The maximum total size of the requests batched into one message, in bytes. A larger request is sent in
+    /// a message of its own. Default: 256 KiB.
     pub batch_bytes_max: usize,
     /// The maximum size of a response message, in bytes. Default: 16 MiB.
     pub message_bytes_max: usize,
@@ -156,7 +159,7 @@ impl ClientConfig {
         self
     }
 
-    /// Sets the number of streams kept open to each node in use.
+    /// Sets the number of gRPC streams that the client keeps open to each node that it sends requests to.
     #[must_use]
     pub fn streams_per_node(mut self, streams: usize) -> Self {
         self.streams_per_node = streams;
@@ -184,7 +187,7 @@ impl ClientConfig {
         self
     }
 
-    /// Connects to `actual` whenever a node advertises the address `advertised`.
+    /// Makes the client connect to `actual` whenever a node advertises the address `advertised`.
     #[must_use]
     pub fn address_override(mut self, advertised: impl Into<String>, actual: impl Into<String>) -> Self {
         self.address_overrides.insert(advertised.into(), actual.into());

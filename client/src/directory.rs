@@ -17,10 +17,10 @@ use crate::unary::await_with_timeout;
 pub(crate) type DirectoryRpcClient = DirectoryServiceClient<Channel>;
 
 impl Client {
-    /// Lists a principal's sessions, newest login first.
+    /// Lists the sessions of a principal (a user or machine), newest login first.
     ///
     /// # Errors
-    /// Fails if a name is malformed, or if no node responds within `request_timeout_ms`.
+    /// Fails if `namespace` or `principal` is malformed, or if no node responds within `request_timeout_ms`.
     pub async fn list_sessions(
         &self,
         namespace: &str,
@@ -31,8 +31,8 @@ impl Client {
         Ok(self.send_directory_request(request, self.prepare_read(None, None), rpc).await?.sessions)
     }
 
-    /// Revokes one of a principal's sessions, identified by a reference from [`Self::list_sessions`]. Returns
-    /// a receipt that shows which regions have applied the revocation.
+    /// Revokes one of a principal's sessions. `session_ref` identifies the session, and comes from
+    /// [`Self::list_sessions`]. Returns a receipt that shows which regions have applied the revocation.
     ///
     /// Fails with [`Error::NotFound`] if the principal has no such session. Returns [`Error::Partial`] if the
     /// revocation was applied but too few replicas confirmed it.
@@ -46,9 +46,9 @@ impl Client {
         EndSessionCall::new(self, namespace, principal, session_ref, reason)
     }
 
-    /// Global logout: revokes all of a principal's sessions. It is a single write that also covers concurrent
-    /// logins and sessions that have not yet replicated to the node. A retry at another node may also revoke
-    /// sessions created since the first attempt.
+    /// Revokes all of a principal's sessions in every region (a global logout). The logout is a single write
+    /// that also covers concurrent logins and sessions that have not yet replicated to the node. If the
+    /// client retries at another node, the logout may also revoke sessions created since the first attempt.
     ///
     /// Fails if the session passed to [`EndAllSessionsCall::keep`] is not a live session of this principal.
     /// Returns [`Error::Partial`] if the logout was applied but too few replicas confirmed it.
@@ -64,7 +64,8 @@ impl Client {
         EndNamespaceCall::new(self, namespace)
     }
 
-    /// Returns a namespace's policy. Its version is 0 if no policy was ever set.
+    /// Returns a namespace's policy: its timeouts, limits and default consistency levels. The policy's
+    /// version is 0 if no policy was ever set.
     ///
     /// # Errors
     /// Fails like [`Self::list_sessions`].
@@ -78,8 +79,8 @@ impl Client {
             .unwrap_or_default())
     }
 
-    /// Replaces a namespace's policy and returns the result. `preset` is `aal1`, `aal2`, `aal3` or empty.
-    /// Settings in `policy` override the preset.
+    /// Replaces a namespace's policy, and returns the new policy. `preset` names a predefined set of timeouts
+    /// (`aal1`, `aal2` or `aal3`), or is empty for no preset. Settings in `policy` override the preset.
     ///
     /// Fails if a setting exceeds the node's limits. Returns [`Error::Partial`] if the change was applied but
     /// too few replicas confirmed it.
@@ -104,7 +105,8 @@ impl Client {
         self.send_directory_request(request, self.prepare_read(None, None), rpc).await
     }
 
-    /// Sends a directory service request to each node in turn, until one gives a final response.
+    /// Sends a request to the directory service, which manages principals and policies. Tries each node in
+    /// turn, until one succeeds or returns an error that is not retryable.
     pub(crate) async fn send_directory_request<Asked: Clone, T, F>(
         &self,
         request: Asked,
@@ -117,8 +119,8 @@ impl Client {
         self.send_unary_with_failover(self.inner.directory_clients(), request, settings, rpc).await
     }
 
-    /// Sends a unary request to each of `nodes` in turn, until one gives a final response or the deadline
-    /// passes.
+    /// Sends a unary gRPC request to each of `nodes` in turn, until one succeeds, one returns an error that
+    /// is not retryable, or the deadline passes.
     pub(crate) async fn send_unary_with_failover<Node, Asked: Clone, T, F>(
         &self,
         nodes: Vec<Node>,

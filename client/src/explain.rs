@@ -11,9 +11,9 @@ use crate::retry::{AttemptError, try_each_node};
 use crate::routing::RouteTarget;
 
 impl Client {
-    /// Returns a session's known writes, which of them won and why, and the state of each replica. The
-    /// response includes names and sizes, but never attribute values. The client tries nodes in turn until
-    /// one responds.
+    /// Explains how a session reached its current state. The response lists the session's known writes, which
+    /// of them won and why, and the state of each replica. It includes names and sizes, but never attribute
+    /// values. The client tries nodes in turn until one responds.
     ///
     /// # Errors
     /// Fails if the session is unknown, or if no node responds within `request_timeout_ms`.

@@ -19,8 +19,8 @@ use crate::unary::await_with_timeout;
 /// The maximum number of records in one import request.
 const IMPORT_RECORDS_MAX: usize = 1_024;
 
-/// The maximum number of attempts for one export or import request. The attempts rotate through the
-/// partition's replicas.
+/// The maximum number of attempts for one export or import request. Each attempt goes to the partition's next
+/// replica.
 const ATTEMPTS_MAX: u32 = 8;
 
 /// An export in progress, created by [`Client::export`].
@@ -31,7 +31,8 @@ pub struct Export {
     inner: Arc<ClientInner>,
     namespace: String,
     includes_tombstones: bool,
-    /// The number of partitions exported so far. The global partition is exported first.
+    /// The number of partitions that have been exported completely. The global partition, which stores
+    /// policies and principals, is exported first.
     partitions_done: u32,
     /// The last key exported from the current partition. A new stream resumes after this key.
     after_key: Bytes,
@@ -53,13 +54,14 @@ impl Client {
         }
     }
 
-    /// Imports one chunk of an export and returns record counts by outcome. Records are merged like any other
-    /// write, so importing is idempotent, newer writes are preserved, and revoked sessions stay revoked.
+    /// Imports one chunk of an export, and returns the number of records with each outcome. Records are
+    /// merged like any other write, so importing is idempotent, newer writes are preserved, and revoked
+    /// sessions stay revoked.
     ///
     /// # Errors
     /// Returns [`Error::Server`] with the reason `FOREIGN_CLUSTER_KEY` if the export comes from a cluster
-    /// with a different key. Also fails if no node is reachable or accepts the records. Some records may
-    /// already have been imported then, and it is safe to retry the chunk.
+    /// with a different key. Also fails if no node is reachable or accepts the records. After a failure, some
+    /// records may already have been imported, and it is safe to retry the chunk.
     pub async fn import(&self, namespace: &str, chunk: pb::ExportChunk) -> Result<pb::ImportResponse, Error> {
         let mut by_partition: BTreeMap<u32, Vec<pb::ExportedRecord>> = BTreeMap::new();
         for record in chunk.records {
@@ -158,14 +160,14 @@ impl Client {
 }
 
 impl Export {
-    /// Also exports the tombstones of ended sessions, so that importing an older export cannot resurrect
-    /// them.
+    /// Makes the export include the tombstones of ended sessions, so that importing an older export cannot
+    /// resurrect those sessions.
     #[must_use]
     pub fn with_tombstones(self) -> Self {
         Self { includes_tombstones: true, ..self }
     }
 
-    /// Returns the number of finished partitions and the total number of partitions.
+    /// Returns the number of partitions that have been exported, and the total number of partitions.
     #[must_use]
     pub fn progress(&self) -> (u32, u32) {
         (self.partitions_done, self.inner.partition_count() + 1)
@@ -193,7 +195,8 @@ impl Export {
         Ok(Some(chunk))
     }
 
-    /// Receives the next chunk. If no stream is open, first opens one to the replica that `attempt` selects.
+    /// Receives the next chunk of the export. If no stream is open, first opens one to a replica of the
+    /// current partition. The attempt number `attempt` determines which replica.
     async fn receive_chunk(&mut self, attempt: u32) -> Result<pb::ExportChunk, AttemptError> {
         let timeout = self.inner.export_attempt_timeout();
         let stream = match &mut self.stream {
@@ -226,14 +229,14 @@ impl Export {
     }
 }
 
-/// Each attempt tries to receive the next chunk of the export.
+/// Lets the retry loop drive an export: each attempt tries to receive the next chunk.
 impl RetryableRequest for Export {
     type Answer = pb::ExportChunk;
 
     async fn attempt(&mut self, number: u32) -> Result<pb::ExportChunk, AttemptError> {
         let chunk = self.receive_chunk(number).await;
         if chunk.is_err() {
-            // The next attempt opens a new stream, which resumes after `after_key`.
+            // The next attempt opens a new stream, which resumes after `last_exported_key`.
             self.stream = None;
         }
         chunk
@@ -252,8 +255,9 @@ impl ClientInner {
         RetryLimits { attempts_max: ATTEMPTS_MAX, deadline: None, backoff }
     }
 
-    /// Returns an export client for the replica of `partition` that this attempt should use. A missing
-    /// replica is a retryable error, because a later layout may assign one.
+    /// Returns an export service client for the replica of `partition` to use in attempt number `attempt`. If
+    /// the partition has no replica, returns a retryable error, because the cluster may assign one before the
+    /// next attempt.
     fn export_client_for_attempt(
         &self,
         partition: u32,

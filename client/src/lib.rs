@@ -92,7 +92,7 @@ pub use sojourn_proto::export::v1 as export_types;
 /// Protobuf messages of the directory service, used by [`Client::list_sessions`] and related methods.
 pub use sojourn_proto::directory::v1 as directory_types;
 
-/// The Rust examples of the documentation, which are compiled as tests.
+/// Compiles the Rust examples in the user guides as doctests.
 #[cfg(all(doctest, feature = "tokens", feature = "tower-sessions", feature = "web"))]
 mod documentation {
     #[doc = include_str!("../../docs/guides/change-feed.md")]

@@ -32,14 +32,14 @@ impl Environment {
         Self { connector, rng: Arc::new(Mutex::new(StdRng::seed_from_u64(seed))) }
     }
 
-    /// Replaces the connector.
+    /// Replaces the connector that opens connections to nodes.
     #[must_use]
     pub fn with_connector(mut self, connector: Arc<dyn Connector>) -> Self {
         self.connector = connector;
         self
     }
 
-    /// Returns 16 random bytes, for example for an idempotency key.
+    /// Returns 16 random bytes, such as those of an idempotency key.
     pub(crate) fn random_key(&self) -> [u8; 16] {
         let mut key = [0; 16];
         self.rng.lock().fill_bytes(&mut key);

@@ -1,4 +1,5 @@
-//! Timeout and error handling for unary gRPC requests, which do not use a pipeline stream.
+//! Timeout and error handling for unary gRPC requests, which are sent individually instead of over a
+//! multiplexed stream.
 
 use std::time::Duration;
 

@@ -9,11 +9,12 @@ use sojourn_base::transport::{Admission, BufferAccount, ClientBuffers};
 use sojourn_membership::MembershipWatch;
 use sojourn_service::access::Access;
 
-/// How many bytes a gRPC connection may buffer before they count against the shared buffer limit. This covers
-/// the client library's usual streams.
+/// How many bytes a gRPC connection may buffer before they count against the buffer limit that all clients
+/// share. It is large enough for the streams that the client library normally opens.
 const UNMETERED_BUFFER_BYTES: usize = 1 << 20;
 
-/// Admits nodes according to the cluster membership, and clients according to their grants.
+/// Decides who may use the gRPC port. Other nodes are checked against the cluster membership, and clients
+/// against the grants file.
 pub(crate) struct GrpcAdmission {
     pub(crate) members: MembershipWatch,
     pub(crate) access: Arc<Access>,

@@ -13,7 +13,7 @@ use sojourn_service::access::Grants;
 
 use crate::run::RunError;
 
-/// How long to wait for a seed to respond.
+/// How long to wait for a response from a seed, which is a node that this node contacts to join the cluster.
 const SEED_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Checks for problems that would prevent the node from running. Passes warnings and progress messages to
@@ -70,8 +70,8 @@ pub(crate) async fn check_setup(config: &Config, report: impl Fn(String)) -> Res
     if problems.is_empty() { Ok(()) } else { Err(RunError::Check(problems)) }
 }
 
-/// Reports the cluster key's fingerprint, and compares it with the fingerprint of each seed that responds.
-/// Returns one problem for each mismatch.
+/// Checks that the seed nodes have the same cluster key as this node, by comparing key fingerprints. Passes
+/// progress messages to `report`, and returns an error message for each seed whose key differs.
 async fn compare_seed_keys(
     config: &Config,
     key: &ClusterKey,

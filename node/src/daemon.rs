@@ -155,7 +155,8 @@ fn run_command(arguments: &Arguments) -> Result<(), RunError> {
     }
 }
 
-/// Builds the router for the operations port: probes, metrics, token endpoints and the console.
+/// Builds the router for the plain HTTP operations port, which serves health probes, metrics, the token
+/// endpoints and the web console.
 fn operations_routes(
     config: &Config,
     process: &Process,
@@ -183,7 +184,7 @@ fn build_runtime() -> Result<Runtime, RunError> {
     built.map_err(|error| RunError::Runtime(error.to_string()))
 }
 
-/// Opens the database in the data directory, and wraps it so that every value is encrypted at rest.
+/// Opens the database in the data directory, and wraps it in a store that encrypts data at rest.
 fn open_store(config: &Config, env: &Environment) -> Result<Arc<dyn Store>, RunError> {
     let key = ClusterKey::read(&config.keys.cluster_key_file)?;
     let sled = SledStore::open(&config.node.data_dir, config.store.clone())?;

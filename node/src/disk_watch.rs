@@ -11,11 +11,11 @@ use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
 
-/// The size of the test write. It is large enough that the disk does not fill up again immediately after the
-/// restart.
+/// The size of the file that is written to test whether a failed disk has recovered, in bytes. A smaller file
+/// could succeed on a nearly full disk, which would then fail again right after the node restarts.
 const TEST_WRITE_BYTES: usize = 16 << 20;
 
-/// The interval between test writes.
+/// How often to test whether a failed disk is writable again.
 const TEST_WRITE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Waits for `failed` to signal a disk failure, and then until the data directory is writable again.

@@ -20,12 +20,13 @@ use tower::ServiceExt;
 
 /// How long a connection may take to send the headers of its next request.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long a request may take after its headers, until the response starts.
+/// The maximum time from receiving a request's headers until its response starts.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 const HEADER_BYTES_MAX: usize = 64 << 10;
-/// The maximum size of a request body. It leaves room for the largest token, which is 16 KiB.
+/// The maximum size of a request body, in bytes. It is large enough for the largest access token, which is 16
+/// KiB.
 const BODY_BYTES_MAX: usize = 32 << 10;
-/// How long to wait after a failed accept.
+/// How long to wait before trying again after accepting a connection has failed.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// Serves `routes` on `address` until the process exits.

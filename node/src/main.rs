@@ -1,7 +1,7 @@
 //! The entry point of `sojournd`, the Sojourn server binary.
 
-/// Replaces glibc's allocator with jemalloc. With a million records being created and freed, glibc's
-/// allocator uses a third of the CPU time.
+/// Uses jemalloc instead of glibc's allocator, which takes a third of the CPU time when a million records are
+/// being created and freed.
 #[cfg(target_os = "linux")]
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;

@@ -6,7 +6,8 @@ use sojourn_storage::engine::{Engine, RollbackAction};
 
 use crate::run::RunError;
 
-/// Handles each disk rollback that the engine detects. Returns only if the node must stop or restart.
+/// Waits for the engine to detect that this node was started from an old disk snapshot, and takes the
+/// required action. Returns only if the node must stop or restart.
 pub(crate) async fn watch_for_rollback(engine: &Engine, members: &MembershipHandle) -> RunError {
     let mut rollbacks = engine.subscribe_rollbacks();
     loop {

@@ -2,11 +2,12 @@
 
 use sojourn_config::Config;
 
-/// The floor for a port's connection limit when the limits are scaled down.
+/// The lowest value to which a port's connection limit is reduced when the process has too few file
+/// descriptors.
 const CONNECTIONS_MIN: usize = 16;
 
-/// Raises the process's open file limit to the hard limit, and lowers the connection limits if they still
-/// exceed it.
+/// Raises the process's open file limit as far as the operating system allows. Then lowers the configured
+/// connection limits if they need more file descriptors than that.
 pub(crate) fn fit_connection_limits(config: &mut Config) {
     if let Some(limit) = raise_open_file_limit()
         && scale_down_limits(config, limit)
@@ -36,8 +37,8 @@ fn raise_open_file_limit() -> Option<usize> {
     None
 }
 
-/// Scales down the connection limits of all ports by the same factor, so that they fit in `open_files_max`.
-/// Returns whether that was necessary.
+/// Reduces the connection limits of all ports by the same factor, so that they fit in `open_files_max` file
+/// descriptors. Returns whether a reduction was necessary.
 fn scale_down_limits(config: &mut Config, open_files_max: usize) -> bool {
     let mut limits = vec![&mut config.transport.connections_max];
     limits.extend((!config.redis.listen.is_empty()).then_some(&mut config.redis.connections_max));

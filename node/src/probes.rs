@@ -32,7 +32,8 @@ const JWKS_CONTENT_TYPE: &str = "application/jwk-set+json";
 
 /// Builds the routes for `/livez`, `/readyz`, `/metrics` and `/.well-known/jwks.json`.
 ///
-/// `/metrics` is available once the node has started. It requires a login if `metrics_login` is set.
+/// `/metrics` is available once the node has started. If `metrics_login` is set, it requires HTTP Basic
+/// authentication as one of the clients in `api.token_clients`.
 pub(crate) fn routes(
     readiness: Arc<Readiness>,
     metrics: Arc<OnceLock<Metrics>>,

@@ -13,9 +13,9 @@ use tokio_util::sync::CancellationToken;
 
 /// Spawns the task that keeps `readiness` up to date.
 ///
-/// A node is ready while the membership lets it serve requests, its clock has been checked against its peers,
-/// and it has the same cluster key as they do. After a start, it first reconnects to most nodes in its
-/// region, if they are reachable. Losing those links later does not affect readiness.
+/// A node is ready while the membership lets it serve requests, its clock is usable, and it has the same
+/// cluster key as its peers. After startup, it also waits until it has reconnected to most nodes in its
+/// region, if they are reachable. Losing those connections later does not affect readiness.
 pub(crate) fn spawn_readiness_task(
     local_id: ReplicaId,
     mut membership: MembershipWatch,
@@ -48,7 +48,9 @@ pub(crate) fn spawn_readiness_task(
     env.spawn.spawn("run.readiness", Box::pin(task));
 }
 
-/// Spawns the task that lets this node own partitions only while it is ready and its disk is writable.
+/// Spawns the task that tells replication whether this node can serve requests, which is true while it is
+/// ready and its disk is writable. Only such a node may own a partition, which means committing that
+/// partition's Redis writes.
 pub(crate) fn spawn_serving_task(
     readiness: &Readiness,
     engine: Arc<Engine>,

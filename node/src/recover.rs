@@ -20,8 +20,9 @@ use sojourn_storage::store::Store;
 
 use crate::run::RunError;
 
-/// Removes the permanently `lost` nodes from the membership in this node's data directory, so that the
-/// cluster can continue without them. Returns a report of what was lost and what to do next.
+/// Recovers a cluster that has permanently lost its Raft majority, by removing the nodes named in `lost` from
+/// the membership in this node's data directory. Returns a report for the operator that says what was lost
+/// and what to do next.
 ///
 /// # Errors
 /// Fails if recovery from this node is not allowed. The data directory is unchanged in that case.
@@ -60,7 +61,8 @@ pub async fn recover_majority(
     ))
 }
 
-/// Queries `node` for the end of its Raft log and its connected peers. Returns `None` if it does not respond.
+/// Asks `node` for the position of its last Raft log entry, and for the peers that it is connected to.
+/// Returns `None` if it does not respond.
 async fn query_peer(
     channels: &TlsChannels,
     node: &Node,

@@ -13,7 +13,7 @@ use zeroize::Zeroizing;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// How long a changed file must stay the same before it is reloaded. Editors truncate a file before they
-/// write it, and loading empty grants would close every stream.
+/// write it, and loading an empty grants file would revoke every client's access and close its streams.
 const DEBOUNCE_INTERVAL: Duration = Duration::from_millis(100);
 const EXPIRY_WARNING_INTERVAL: Duration = Duration::from_secs(24 * 60 * 60);
 
@@ -25,8 +25,8 @@ pub(crate) struct FileHashes {
 }
 
 impl FileHashes {
-    /// Hashes the files that `config` names. Call this before loading the files, so that a change in between
-    /// is not missed.
+    /// Hashes the TLS files and the grants file in `config`. Call this before loading the files. If a file
+    /// changes between the two steps, the next poll then sees a different hash and reloads it.
     pub(crate) fn compute(config: &Config) -> Self {
         let TlsFiles { cert_file, key_file, ca_file, crl_file } = &config.tls;
         Self {
@@ -45,7 +45,7 @@ fn hash_files<'a>(paths: impl IntoIterator<Item = &'a PathBuf>) -> blake3::Hash 
     hasher.finalize()
 }
 
-/// The background task that reloads certificates, grants and passwords.
+/// The background task that reloads certificates, access grants and passwords when their files change.
 pub(crate) struct Reloader {
     pub(crate) config: Config,
     pub(crate) env: Environment,
@@ -57,8 +57,8 @@ pub(crate) struct Reloader {
 }
 
 impl Reloader {
-    /// Polls and reloads the files until the runtime shuts down. If a changed file is invalid, its previous
-    /// content stays in effect.
+    /// Polls the certificate, grants and password files, and reloads those that change, until the runtime
+    /// shuts down. If a changed file is invalid, its previous content stays in effect.
     pub(crate) async fn run(self, mut loaded: FileHashes) -> Option<()> {
         let reloader = Arc::new(self);
         let mut next_warning = Duration::ZERO;

@@ -58,7 +58,7 @@ pub enum RunError {
     /// The storage engine failed to start.
     #[error("cannot start the storage engine: {0}")]
     Engine(#[from] EngineError),
-    /// The grants file is unreadable or invalid.
+    /// The grants file, which defines the clients' permissions, is unreadable or invalid.
     #[error("{file} (access.grants_file): {error}")]
     Grants {
         /// The path of the grants file.
@@ -80,7 +80,8 @@ pub enum RunError {
     /// The Redis port cannot be opened, or a Redis password file is unusable.
     #[error("cannot serve Redis clients: {0}")]
     Redis(String),
-    /// A password file in `api.token_clients` is unusable.
+    /// The password file of a client in `api.token_clients` cannot be used. These clients may introspect and
+    /// revoke access tokens.
     #[error("{0}")]
     TokenClients(String),
     /// The gRPC server failed.
@@ -89,16 +90,19 @@ pub enum RunError {
     /// The problems that `sojournd --check` found.
     #[error("{}", .0.join("\n"))]
     Check(Vec<String>),
-    /// `sojournd --health` failed, or the operations port cannot be opened.
+    /// Either `sojournd --health` did not find a ready node, or the node cannot listen on its HTTP operations
+    /// port (`api.health_listen`).
     #[error("{0}")]
     Health(String),
     /// Logging cannot be set up, for example because the log filter is invalid.
     #[error("{0}")]
     Logs(String),
-    /// The node started from an old disk snapshot, and has prepared its disk for a restart.
+    /// The node was started from an old disk snapshot, and must restart to recover. It has already recorded
+    /// on disk what the next startup needs.
     #[error("this node started from an old snapshot of its disk and must be restarted")]
     Restart,
-    /// The process tried to restart itself and failed.
+    /// The process needed to restart itself, but could not. It must be started again by a supervisor or an
+    /// operator.
     #[error("the process cannot restart itself and must be started again: {0}")]
     Anew(std::io::Error),
     /// The async runtime or the signal handlers cannot be set up.
@@ -106,24 +110,26 @@ pub enum RunError {
     Runtime(String),
 }
 
-/// State that a node shares with the process that hosts it.
+/// The state that a node shares with the process that runs it, such as its readiness, metrics and web
+/// console.
 #[derive(Clone, Default)]
 pub struct Process {
-    /// Whether the node can serve traffic, as its health service reports.
+    /// Whether the node is ready to serve traffic. The health probes report this value.
     pub serving: Arc<Readiness>,
-    /// Notify this to reload certificates, grants and passwords immediately.
+    /// Signals the node to reload its certificates, access grants and passwords immediately.
     pub reload_requests: Arc<Notify>,
-    /// The node's metrics. Set once the node has started.
+    /// The node's metrics. The cell is empty until the node has started.
     pub metrics: Arc<OnceLock<Metrics>>,
-    /// The HTTP endpoints for token introspection and revocation. Set once the node has started.
+    /// The HTTP endpoints for token introspection and revocation. The cell is empty until the node has
+    /// started.
     pub token_endpoints: Arc<OnceLock<TokenEndpoints>>,
-    /// The web console. Set once the node has started.
+    /// The web console. The cell is empty until the node has started.
     pub console: Arc<OnceLock<Console>>,
     /// The process's logging handle, if it has set up logging.
     pub logs: Option<Arc<Logs>>,
     /// The number of CPU cores available to the process, or 0 if unknown.
     pub cores: u32,
-    /// Canceled when a disk write fails. The node then rejects writes until it is restarted.
+    /// A token that is canceled when a disk write fails. The node then rejects writes until it is restarted.
     pub disk_failed: CancellationToken,
 }
 
@@ -289,7 +295,7 @@ fn init_access_control(
     Ok(Access::new(Some(grants), audit, env.clock.clone()))
 }
 
-/// The bound Redis port and the passwords of its users.
+/// The listener for the Redis protocol port, and the passwords of the Redis users.
 struct RedisPort {
     listener: RedisListener,
     passwords: Arc<Passwords>,
@@ -298,7 +304,8 @@ struct RedisPort {
 impl RedisPort {
     /// Binds the Redis port and reads its passwords. Returns `None` if the port is disabled.
     ///
-    /// This runs before the node starts, so that a wrong setting is reported immediately.
+    /// Call this before starting the rest of the node, which can take long, so that a wrong setting is
+    /// reported immediately.
     async fn open(config: &Config, tls: &NodeTls, env: &Environment) -> Result<Option<Self>, RunError> {
         let listen = &config.redis.listen;
         if listen.is_empty() {

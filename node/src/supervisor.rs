@@ -57,8 +57,8 @@ fn socket_address(socket: &OsStr) -> io::Result<SocketAddr> {
     SocketAddr::from_pathname(socket)
 }
 
-/// Waits until standard input is closed. This detects that the parent process holding the pipe has exited,
-/// even if it was killed.
+/// Waits until standard input is closed. If standard input is a pipe from the parent process, this detects
+/// that the parent has exited, even if it was killed.
 pub(crate) async fn wait_for_stdin_close() {
     let (sender, closed) = oneshot::channel();
     // Use a detached thread, so that the blocking read does not delay the process's exit.

@@ -22,8 +22,10 @@ use sojourn_grpc::{Credentials, TokenEndpointError, TokenEndpoints};
 /// ignored.
 #[derive(Deserialize)]
 struct TokenForm {
+    /// The access token or session ID to introspect or revoke.
     token: String,
-    /// The namespace to look in when `token` is a session ID, which does not identify its namespace.
+    /// The namespace in which to look up `token` if it is a session ID. Unlike an access token, a session ID
+    /// does not identify its namespace.
     namespace: Option<String>,
     /// The client's name. Many OAuth libraries send `client_id` and `client_secret` instead of using Basic
     /// authentication.
@@ -40,7 +42,8 @@ impl TokenForm {
     }
 }
 
-/// The token endpoints, which are set once the node has started.
+/// A shared cell for the token introspection and revocation endpoints. It is empty until the node has
+/// started.
 pub(crate) type SharedTokenEndpoints = Arc<OnceLock<TokenEndpoints>>;
 type TokenFormResult = Result<Form<TokenForm>, FormRejection>;
 
@@ -135,10 +138,11 @@ fn error_response(endpoint_error: &TokenEndpointError) -> Response {
     }
 }
 
-/// Parses a Basic `Authorization` header, and returns both possible interpretations of the credentials.
+/// Parses a Basic `Authorization` header, and returns the credentials twice: once form-decoded, and once as
+/// sent.
 ///
-/// OAuth libraries form-encode the name and password (RFC 6749, section 2.3.1), but curl and Prometheus do
-/// not.
+/// Both are needed because OAuth libraries form-encode the name and password (RFC 6749, section 2.3.1), but
+/// curl and Prometheus do not.
 fn parse_basic_auth(headers: &HeaderMap) -> Option<Vec<Credentials>> {
     let header = headers.get(AUTHORIZATION)?.to_str().ok()?;
     let (scheme, encoded) = header.split_once(' ')?;

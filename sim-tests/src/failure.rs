@@ -15,7 +15,7 @@ pub struct RunFailure {
 }
 
 impl RunFailure {
-    /// Returns the failure in a run's result, or `None` if the run passed.
+    /// Returns the panic or invariant violation that failed a run, or `None` if the run passed.
     #[must_use]
     pub fn from_result(plan: &Plan, outcome: &Result<RunOutcome, RunError>) -> Option<Self> {
         match outcome {
@@ -34,8 +34,8 @@ impl RunFailure {
     }
 }
 
-/// Does not replace node numbers with names, because the numbers in a panic message are not the plan's node
-/// IDs.
+/// Converts the error of an unfinished run, such as a panic. The message keeps its node numbers: they are not
+/// the plan's node IDs, so they cannot be replaced with node names.
 impl From<&RunError> for RunFailure {
     fn from(error: &RunError) -> Self {
         Self { invariant: "panic".to_owned(), detail: join_lines(&error.to_string()) }

@@ -7,7 +7,7 @@ use crate::plan::{Level, Plan, generate_plan};
 use crate::scenarios::{self, Scenario};
 use crate::{RunFailure, run, run_with_injected_bug};
 
-/// The result of a search that detected an injected bug.
+/// The seed and invariant with which the simulator detected a deliberately injected bug.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Detection {
     /// The number of seeds that were tried, including the one that exposed the bug.
@@ -18,7 +18,8 @@ pub struct Detection {
     pub invariant: String,
 }
 
-/// Returns the simulation level at which to search for an injected bug.
+/// Returns the simulation level that can expose `bug`: `Core` if the bug is in the core logic, and otherwise
+/// `Full`, which simulates whole nodes.
 #[must_use]
 pub fn search_level(bug: InjectedBug) -> Level {
     if bug.is_in_core() { Level::Core } else { Level::Full }
@@ -35,7 +36,7 @@ pub fn find_bug(name: &str) -> Result<InjectedBug, UnknownName> {
 /// Tries seeds from 0 upward until a run fails with the bug and passes without it. Returns `None` if the
 /// first `seeds_max` seeds do not expose the bug.
 ///
-/// If `scenario` is set, it supplies the plans.
+/// If `scenario` is set, every run follows that scenario.
 pub fn search_for_bug(bug: InjectedBug, scenario: Option<&Scenario>, seeds_max: u64) -> Option<Detection> {
     (0..seeds_max).find_map(|seed| {
         let plan = plan_for_bug(bug, scenario, seed);
@@ -47,8 +48,9 @@ pub fn search_for_bug(bug: InjectedBug, scenario: Option<&Scenario>, seeds_max: 
     })
 }
 
-/// Returns the plan to run for a seed. Without an explicit `scenario`, the plan is random, except for bugs
-/// that random plans rarely expose. Each of those bugs has a default scenario.
+/// Returns the simulation plan with which `seed` tries to expose `bug`. Uses `scenario` if it is given.
+/// Otherwise, uses a default scenario for bugs that random plans rarely expose, and a random plan for all
+/// other bugs.
 fn plan_for_bug(bug: InjectedBug, scenario: Option<&Scenario>, seed: u64) -> Plan {
     let level = search_level(bug);
     let default_scenario = match bug {

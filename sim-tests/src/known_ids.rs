@@ -1,17 +1,17 @@
-//! Tracks the IDs that a session has had. All simulated clients share this knowledge, like the tabs of one
-//! browser.
+//! Tracks the session IDs that one session has had, because each rotation gives it a new ID. All simulated
+//! clients share this knowledge, like the tabs of one browser.
 
 use std::collections::BTreeSet;
 
 use crate::plan::IdChoice;
 use crate::record::IdVersion;
 
-/// The IDs of one session that clients have received.
+/// The current and former IDs of one session, as far as the simulated clients have received them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct KnownIds {
-    /// The IDs in the order in which clients received them, oldest first.
+    /// The session's IDs in the order in which clients received them, oldest first.
     issued: Vec<IdVersion>,
-    /// The IDs that a node has rejected because a rotation replaced them.
+    /// The session IDs that a node has rejected because a newer ID had replaced them.
     rejected: BTreeSet<IdVersion>,
 }
 
@@ -22,19 +22,21 @@ impl Default for KnownIds {
 }
 
 impl KnownIds {
-    /// Records `id` as the newest ID, after a rotation or after the session was created again.
+    /// Records `id` as the session's newest ID, after the ID was rotated or the session was created again.
     pub(crate) fn record_issued(&mut self, id: IdVersion) {
         self.issued.retain(|known| *known != id);
         self.issued.push(id);
         self.rejected.remove(&id);
     }
 
-    /// Records that a node rejected `id` as replaced. Clients then prefer the IDs that were not rejected.
+    /// Records that a node rejected `id` because a newer ID had replaced it. Clients then prefer the IDs that
+    /// were not rejected.
     pub(crate) fn record_rejected(&mut self, id: IdVersion) {
         self.rejected.insert(id);
     }
 
-    /// Returns the ID that a request presents for the given choice.
+    /// Returns the session ID that a request should send: the newest, the previous or the original ID,
+    /// depending on `choice`.
     pub(crate) fn select(&self, choice: IdChoice) -> IdVersion {
         let newest = self.preferred_id();
         match choice {
@@ -46,8 +48,8 @@ impl KnownIds {
         }
     }
 
-    /// Iterates over all IDs, starting with those that are most likely to be accepted: newest first, with the
-    /// rejected IDs last.
+    /// Iterates over the session's IDs, from most to least likely to be accepted. IDs that no node has
+    /// rejected come first, and each group is ordered newest first.
     pub(crate) fn iter_by_preference(&self) -> impl Iterator<Item = IdVersion> + '_ {
         let ids_with_status = |is_rejected| {
             self.issued.iter().rev().filter(move |id| self.rejected.contains(id) == is_rejected)

@@ -1,10 +1,12 @@
 //! Deterministic simulation of the production node and client library.
 //!
-//! A [`plan`] describes the cluster, the workload and the faults. [`run`] executes a plan at the core level
-//! or the full level. At both levels, the same oracle and invariants check the [`record`] of events.
+//! A [`plan`] describes the cluster, the workload and the faults. [`run`] executes a plan at one of two
+//! levels: the core level simulates only the core logic, and the full level simulates whole nodes and
+//! clients. At both levels, the [`record`] of events is checked against the same invariants and the same
+//! model of correct behavior (the oracle).
 //!
-//! A run depends only on its plan and seed, so every failure can be replayed. Start with `plan/mod.rs`, and then read
-//! `run.rs`.
+//! A run depends only on its plan and seed, so every failure can be replayed. Start with `plan/mod.rs`, and
+//! then read `run.rs`.
 
 #[cfg(not(tokio_unstable))]
 compile_error!(

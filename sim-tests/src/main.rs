@@ -3,7 +3,7 @@
 
 mod cli;
 
-/// Simulations make many small allocations, and take about 10% less time with mimalloc.
+/// The mimalloc allocator. It makes simulations about 10% faster, because they make many small allocations.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

@@ -1,9 +1,9 @@
 //! Looks up items by name, and suggests similar names after a typo.
 
-/// The minimum Jaro-Winkler similarity, from 0 to 1, for a name to be suggested.
+/// How similar a valid name must be to a mistyped name to be suggested, as a Jaro-Winkler score from 0 to 1.
 const SIMILARITY_MIN: f64 = 0.75;
 
-/// The error for a name that matches no item.
+/// The error for a failed lookup by name, such as of a mistyped scenario name.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("unknown {kind} {name:?}; {}", format_hint(suggestions, valid_names))]
 pub struct UnknownName {
@@ -11,9 +11,9 @@ pub struct UnknownName {
     pub kind: &'static str,
     /// The name that was not found.
     pub name: String,
-    /// Up to three similar names, most similar first.
+    /// Up to three valid names that resemble the unknown name, most similar first.
     pub suggestions: Vec<String>,
-    /// All names that would have matched an item.
+    /// All names that the lookup accepts.
     pub valid_names: Vec<String>,
 }
 

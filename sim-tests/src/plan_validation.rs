@@ -1,8 +1,8 @@
-//! Validates plans, and renumbers the nodes and regions that a fault refers to.
+//! Validates simulation plans, and renumbers the nodes and regions that a fault refers to.
 
 use crate::plan::{Fault, NodeId, Plan};
 
-/// The reason that a plan is invalid.
+/// The reason that a simulation plan is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PlanError {
     /// The plan has no regions, or has a region without nodes.
@@ -11,13 +11,13 @@ pub enum PlanError {
     /// A fault refers to a node or region that does not exist.
     #[error("fault {fault} refers to a node or region that is not in the plan")]
     UnknownNodeOrRegion {
-        /// The fault's index in the plan.
+        /// The index of the invalid fault in the plan's list of faults.
         fault: usize,
     },
     /// An operation refers to a client or session that does not exist.
     #[error("operation {operation} refers to a client or session that is not in the plan")]
     UnknownClientOrSession {
-        /// The operation's index in the plan.
+        /// The index of the invalid operation in the plan's list of operations.
         operation: usize,
     },
     /// The faults or the operations are not sorted by time.
@@ -76,8 +76,9 @@ fn node_count_max(plan: &Plan) -> u32 {
 
 /// Returns a copy of `fault` with its node and region numbers mapped through the given functions.
 ///
-/// Returns `None` if a node or region has no mapping. In a list of nodes, such as one side of a network
-/// partition, unmapped nodes are dropped instead, unless that leaves the list empty.
+/// Returns `None` if a node or region has no mapping. A list of nodes, such as one side of a network
+/// partition, is an exception: its unmapped nodes are dropped, and the result is `None` only if the list
+/// becomes empty.
 pub(crate) fn renumber(
     fault: &Fault,
     node: impl Fn(NodeId) -> Option<NodeId>,

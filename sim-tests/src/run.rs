@@ -1,4 +1,5 @@
-//! Runs a plan on a dedicated thread, at the plan's simulation level.
+//! Runs one simulation on a dedicated thread, with either the core logic or whole nodes, as its plan
+//! specifies.
 
 use std::any::Any;
 use std::cell::RefCell;
@@ -7,8 +8,8 @@ use crate::plan::{Level, Plan};
 use crate::record::{Recorder, RunOutcome};
 use crate::{core_level, full_level};
 
-/// The error for a run that could not finish, because the simulation failed or the simulated code panicked.
-/// Invariant violations are reported in the run's outcome instead.
+/// The error for a run that could not finish, because the simulator itself failed or the simulated code
+/// panicked. Invariant violations are reported in `RunOutcome` instead.
 #[derive(Debug, thiserror::Error)]
 #[error("the simulation could not finish: {0}")]
 pub struct RunError(pub String);
@@ -20,25 +21,28 @@ thread_local! {
     static PLAYED: RefCell<Option<String>> = const { RefCell::new(None) };
 }
 
-/// Returns a description of the plan that this thread is running, or `None` outside a simulation thread.
+/// Returns the seed, scenario and level of the simulation that this thread is running, as text. Returns
+/// `None` outside a simulation thread.
 #[must_use]
 pub fn current_run_description() -> Option<String> {
     PLAYED.with_borrow(Clone::clone)
 }
 
-/// Runs a plan on a new thread, so that no thread-local state carries over from one run to the next. If
-/// `keep_timeline` is true, the outcome includes every event, as a report requires.
+/// Runs the simulation that `plan` describes. It uses a new thread, so that no thread-local state carries
+/// over from one run to the next. If `keep_timeline` is true, the outcome lists every event, which an HTML
+/// report needs.
 ///
 /// # Errors
-/// Returns [`RunError`] if the simulation failed or the simulated code panicked.
+/// Returns [`RunError`] if the simulator itself failed or the simulated code panicked.
 pub fn run(plan: &Plan, keep_timeline: bool) -> Result<RunOutcome, RunError> {
     run_on_new_thread(plan, keep_timeline, || {})
 }
 
-/// Runs a plan with an injected bug enabled. The bug affects only this run's thread.
+/// Runs the simulation that `plan` describes, with the deliberate bug `bug` enabled. The bug affects only
+/// this run's thread.
 ///
 /// # Errors
-/// Returns [`RunError`] if the simulation failed or the simulated code panicked.
+/// Returns [`RunError`] if the simulator itself failed or the simulated code panicked.
 #[cfg(feature = "planted-bugs")]
 pub fn run_with_injected_bug(
     plan: &Plan,

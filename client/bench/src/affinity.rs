@@ -15,8 +15,8 @@ pub(super) enum Cores {
 
 /// Runs `work` so that the child processes it starts are pinned to `cores`.
 ///
-/// A child process inherits the CPU affinity of the thread that starts it. The benchmark is the future that
-/// `main` blocks on, so it never moves to another thread.
+/// This sets the CPU affinity of the current thread, which child processes inherit. That is sufficient
+/// because the benchmark is the future that `main` blocks on, so `work` never moves to another thread.
 #[cfg(target_os = "linux")]
 pub(super) async fn run_pinned<T>(
     cores: Cores,

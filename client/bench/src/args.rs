@@ -1,4 +1,4 @@
-//! Arguments of `bench`.
+//! The command-line arguments of `sojourn bench` and of the echo server that it uses as a baseline.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -7,7 +7,7 @@ use clap::{Args, ValueEnum};
 use sojourn_files::quantity::parse_duration;
 use sojourn_toolkit::args::levels::DurabilityLevel;
 
-/// Arguments of `bench`.
+/// The command-line arguments of `sojourn bench`.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "\
 Examples:
@@ -149,31 +149,31 @@ pub enum Part {
     Convergence,
 }
 
-/// Shares of each kind of call.
+/// The relative weights of reads, writes and touches in a workload. The weights need not add up to 100.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Mix {
-    /// Reads.
+    /// The relative weight of requests that read a session.
     pub reads: u32,
-    /// Writes of one attribute.
+    /// The relative weight of requests that write one attribute.
     pub writes: u32,
-    /// Touches.
+    /// The relative weight of requests that only extend a session's idle timeout (touches).
     pub touches: u32,
 }
 
 impl Mix {
-    /// Nothing else.
+    /// A request mix that consists only of reads.
     pub(crate) const READS: Self = Self { reads: 1, writes: 0, touches: 0 };
-    /// Nothing else.
+    /// A request mix that consists only of writes.
     pub(crate) const WRITES: Self = Self { reads: 0, writes: 1, touches: 0 };
 
-    /// The sum of the shares.
+    /// Returns the sum of the read, write and touch weights.
     pub(crate) fn total(self) -> u64 {
         u64::from(self.reads) + u64::from(self.writes) + u64::from(self.touches)
     }
 }
 
 impl BenchArgs {
-    /// The shares; at least one is not 0.
+    /// Returns the request mix from `--reads`, `--writes` and `--touches`. Fails if all three are 0.
     pub fn mix(&self) -> Result<Mix, String> {
         let mix = Mix { reads: self.reads, writes: self.writes, touches: self.touches };
         if mix.total() == 0 {
@@ -182,7 +182,7 @@ impl BenchArgs {
         Ok(mix)
     }
 
-    /// Whether any of these parts is wanted.
+    /// Returns true if `--only` names any of `benchmarks`, or if `--only` was not given.
     pub fn wants(&self, parts: &[Part]) -> bool {
         self.only.is_empty() || parts.iter().any(|part| self.only.contains(part))
     }

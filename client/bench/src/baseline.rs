@@ -13,9 +13,9 @@ use super::report::{Report, format_number};
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct BaselineReport {
-    /// The results of each workload in the baseline run.
+    /// The throughput and CPU cost of each workload in the earlier run.
     loads: Vec<BaselineWorkload>,
-    /// The named metrics of the baseline run.
+    /// The individual metrics of the earlier run, such as memory usage and ratios between workloads.
     figures: Vec<BaselineMetric>,
 }
 
@@ -34,7 +34,7 @@ struct BaselineMetric {
     value: f64,
 }
 
-/// The value of one metric in the baseline run and in the current run.
+/// The value of one metric in an earlier run (`before`) and in the current run (`now`).
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub(crate) struct MetricComparison {
     name: String,
@@ -43,7 +43,7 @@ pub(crate) struct MetricComparison {
 }
 
 impl BaselineReport {
-    /// Reads a baseline from a file created with `sojourn --output json bench`.
+    /// Reads the results of an earlier run from a file created with `sojourn --output json bench`.
     pub(crate) fn read(file: &Path) -> Result<Self, CliError> {
         let file_name = file.display();
         let bytes =

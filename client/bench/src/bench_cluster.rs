@@ -23,12 +23,13 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The cluster that a benchmark measures. Either the benchmark started it, or it was already running.
 pub(crate) struct BenchCluster {
     state: ClusterState,
-    /// The node processes. `None` if the cluster was already running.
+    /// The handle to the node processes that the benchmark started. `None` if the cluster was already
+    /// running.
     local_cluster: Option<LocalCluster>,
-    /// The address of the first node's operations port, which serves metrics. Set only for temporary
-    /// clusters.
+    /// The address at which the first node serves Prometheus metrics. `None` unless the benchmark created the
+    /// cluster in a temporary directory.
     metrics_address: Option<String>,
-    /// The first node's Redis port. Set only for temporary clusters.
+    /// The first node's Redis port. `None` unless the benchmark created the cluster in a temporary directory.
     redis_port: Option<u16>,
     /// The data directory of a temporary cluster, which is deleted on drop.
     _temp_dir: Option<TempDir>,
@@ -125,12 +126,14 @@ impl BenchCluster {
         nodes.next().ok_or_else(|| CliError::Failed("the cluster has no nodes".into()))
     }
 
-    /// Returns the address at which the first node serves metrics, or `None` unless the cluster is temporary.
+    /// Returns the address at which the first node serves Prometheus metrics. Returns `None` unless the
+    /// benchmark created the cluster in a temporary directory.
     pub(crate) fn metrics_address(&self) -> Option<&str> {
         self.metrics_address.as_deref()
     }
 
-    /// Returns the metrics address of every node. The list is empty unless the cluster is temporary.
+    /// Returns the Prometheus metrics address of every node. The list is empty unless the benchmark created
+    /// the cluster in a temporary directory.
     pub(crate) fn all_metrics_addresses(&self) -> Vec<String> {
         self.state
             .nodes
@@ -146,7 +149,8 @@ impl BenchCluster {
             .ok_or_else(|| CliError::Failed("the cluster was not started by the benchmark".into()))
     }
 
-    /// Returns the first node's Redis port, or `None` unless the cluster is temporary.
+    /// Returns the first node's Redis port. Returns `None` unless the benchmark created the cluster in a
+    /// temporary directory.
     pub(crate) fn redis_port(&self) -> Option<u16> {
         self.redis_port
     }
@@ -169,8 +173,8 @@ impl BenchCluster {
         Ok(statuses)
     }
 
-    /// Returns whether all sessions have been deleted, leaving only the principal records of the given number
-    /// of users.
+    /// Returns true once the nodes have deleted all sessions. The cluster still stores one record for each of
+    /// the `user_count` users who logged in, so those records are not counted.
     pub(crate) async fn has_only_principal_records(
         &self,
         client: &Client,

@@ -3,7 +3,8 @@
 //! A result's name is its identifier: it appears in JSON output, and `--against` matches results by it. Names
 //! therefore never change, and tables show these labels instead.
 
-/// Phrases in result names and units, and their replacements. They are applied in order.
+/// The text replacements that turn a result's stable name or unit into its display label, as (phrase,
+/// replacement). They are applied in order.
 const PHRASES: &[(&str, &str)] = &[
     // Throughput and CPU time.
     ("reads a second and core", "reads per second per core"),
@@ -71,7 +72,7 @@ const PHRASES: &[(&str, &str)] = &[
     (" of a node", " per node"),
 ];
 
-/// Returns the label to show for a result's name or unit.
+/// Returns the readable label that tables show for a benchmark result's name or unit.
 pub(super) fn label(name: &str) -> String {
     PHRASES.iter().fold(name.to_owned(), |text, &(phrase, replacement)| text.replace(phrase, replacement))
 }

@@ -37,14 +37,14 @@ use self::report::Report;
 use self::sessions::SessionShape;
 use crate::args::{BenchArgs, Part};
 
-/// The default region for load benchmarks. There is only one, because a second region would compete for this
-/// machine's CPU.
+/// The default regions for the throughput and memory benchmarks. There is only one, because a second region
+/// would compete for this machine's CPU.
 const SINGLE_REGION: [&str; 1] = ["eu"];
 /// The default regions for the cross-region replication benchmarks.
 const TWO_REGIONS: [&str; 2] = ["eu", "us"];
 
-/// Runs the selected benchmarks, or stops early on Ctrl-C. `data_dir` is the directory of a local cluster to
-/// measure instead of a temporary cluster.
+/// Runs the selected benchmarks, or stops early on Ctrl-C. If `data_dir` is set, measures the local cluster
+/// in that directory instead of a temporary cluster.
 pub async fn run(data_dir: Option<&Path>, args: BenchArgs, output: &Output) -> Result<(), CliError> {
     args.mix().map_err(CliError::Usage)?;
     if args.callers > args.sessions.max(1) * 1_000 {
@@ -186,8 +186,8 @@ async fn open_or_start_cluster(
     BenchCluster::start_temporary(args, args.regions.clone().unwrap_or_else(default_regions)).await
 }
 
-/// Returns a cluster for the cross-region benchmarks. Uses the cluster in `data_dir` only if no load or
-/// memory benchmark is selected, and otherwise starts a temporary cluster with at least two regions.
+/// Returns a cluster for the cross-region benchmarks. Uses the cluster in `data_dir` only if no throughput or
+/// memory benchmark is selected. Otherwise starts a temporary cluster with at least two regions.
 async fn start_multi_region_cluster(
     data_dir: Option<&Path>,
     args: &BenchArgs,

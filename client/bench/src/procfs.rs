@@ -1,6 +1,7 @@
 //! Reads the resource usage of a process from the Linux `/proc` file system.
 
-/// The length of one clock tick in microseconds. `/proc` reports CPU time in ticks, and `USER_HZ` is 100.
+/// The unit in which `/proc` reports CPU time (one clock tick), in microseconds. Linux's `USER_HZ` is 100
+/// ticks per second.
 const TICK_US: u64 = 10_000;
 
 /// Returns the user plus system CPU time of a process in microseconds, or `None` if `/proc` is unavailable.

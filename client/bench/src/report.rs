@@ -20,7 +20,7 @@ pub(crate) struct Report {
     pub(crate) notes: Vec<String>,
     /// The benchmarks that failed.
     pub(crate) failed: Vec<FailedBenchmark>,
-    /// The comparison with the baseline run. Empty unless `--against` was given.
+    /// The comparison of each metric with an earlier run. Empty unless `--against` was given.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) compared: Vec<MetricComparison>,
 }
@@ -45,7 +45,7 @@ pub(crate) struct WorkloadResult {
     pub(crate) errors: u64,
     /// The error message of the first failed request.
     pub(crate) first_error: Option<String>,
-    /// Successful requests per second.
+    /// The throughput, in successful requests per second.
     pub(crate) rate_per_s: f64,
     /// Server CPU time per request, in microseconds.
     pub(crate) server_cpu_us: Option<f64>,
@@ -63,7 +63,7 @@ pub(crate) struct WorkloadResult {
     pub(crate) max_us: u64,
 }
 
-/// A single measured value, with its unit and design target.
+/// A single measured value, with its unit and the goal that it should meet.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Metric {
     /// The metric's name, which `--against` uses to match results between runs.
@@ -72,7 +72,7 @@ pub(crate) struct Metric {
     pub(crate) value: f64,
     /// The unit of `value`. Empty for ratios and counts.
     pub(crate) unit: String,
-    /// The design target as display text, such as `≤ 2.5`. Empty if there is no target.
+    /// The goal that `value` should meet, as display text such as `≤ 2.5`. Empty if there is none.
     pub(crate) target: String,
 }
 
@@ -99,7 +99,8 @@ impl WorkloadResult {
 }
 
 impl Report {
-    /// Adds a metric to the report. `unit` and `target` may be empty.
+    /// Adds a metric to the report. `target` is the goal that the value should meet, such as `≤ 2.5`. `unit`
+    /// and `target` may be empty.
     pub(crate) fn add_metric(&mut self, name: &str, value: f64, unit: &str, target: &str) {
         let name = name.to_owned();
         let unit = unit.to_owned();
@@ -124,7 +125,7 @@ impl Report {
     /// Checks that every benchmark succeeded.
     ///
     /// # Errors
-    /// At least one benchmark failed.
+    /// Fails if at least one benchmark failed.
     pub(crate) fn check_failures(&self) -> Result<(), CliError> {
         match self.failed.len() {
             0 => Ok(()),
@@ -186,7 +187,8 @@ impl Report {
     }
 }
 
-/// Formats a number to about three significant digits, without rounding its integer part.
+/// Formats a number to about three significant digits. A number of 1,000 or more keeps all of its integer
+/// digits.
 pub(crate) fn format_number(value: f64) -> String {
     match value.abs() {
         magnitude if magnitude >= 100.0 => format!("{value:.0}"),

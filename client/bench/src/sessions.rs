@@ -21,7 +21,7 @@ pub(crate) struct SessionShape {
 }
 
 impl SessionShape {
-    /// Returns the name of attribute `number`, wrapping around at the attribute count.
+    /// Returns the name of the attribute whose index is `number` modulo the attribute count.
     pub(crate) fn attribute_name(self, number: u64) -> String {
         format!("f{}", number % u64::from(self.attribute_count.max(1)))
     }
@@ -35,7 +35,7 @@ impl SessionShape {
         value.into()
     }
 
-    /// Returns changes that set every attribute of the session.
+    /// Returns a `Changes` value that sets every attribute of a session with this shape.
     pub(crate) fn set_all_attributes(self) -> Changes {
         (0..u64::from(self.attribute_count)).fold(Changes::new(), |changes, field| {
             changes.set(self.attribute_name(field), self.attribute_value(field))

@@ -1,5 +1,5 @@
-//! Workload targets that send requests to the cluster, either through the client library or as unary gRPC
-//! requests.
+//! The ways in which a workload can send its requests to the cluster: through the client library, or as unary
+//! gRPC requests.
 
 use std::sync::Arc;
 
@@ -14,14 +14,14 @@ use super::echo::MessageSizes;
 use super::sessions::{NAMESPACE, SessionShape};
 use super::workload::{Operation, OperationKind, WorkloadTarget};
 
-/// The sessions and settings from which a workload target builds its requests.
+/// The session IDs and settings from which a benchmark builds each request.
 #[derive(Clone)]
 pub(crate) struct RequestTemplate {
     /// The IDs of the sessions that the requests read and write.
     pub(crate) session_ids: Arc<[SessionId]>,
     /// The number and size of the attributes in each session.
     pub(crate) shape: SessionShape,
-    /// The durability level of writes and touches.
+    /// Whether nodes sync each write to disk before they respond.
     pub(crate) durability: Durability,
 }
 
@@ -68,7 +68,7 @@ impl RequestTemplate {
     }
 }
 
-/// A workload target that sends requests through the client library.
+/// Sends a workload's requests to the cluster through the client library.
 pub(crate) struct ClientLibraryTarget {
     /// The client that sends the requests.
     pub(crate) client: Client,
@@ -95,7 +95,7 @@ impl WorkloadTarget for ClientLibraryTarget {
     }
 }
 
-/// A workload target that sends each operation as a unary gRPC request, bypassing the client library.
+/// Sends each of a workload's operations to one node as a unary gRPC request, bypassing the client library.
 pub(crate) struct UnaryGrpcTarget {
     /// The connection to the node that receives all requests.
     pub(crate) channel: Channel,
@@ -104,7 +104,8 @@ pub(crate) struct UnaryGrpcTarget {
 }
 
 impl UnaryGrpcTarget {
-    /// Sends one read and one write, and returns their encoded message sizes in that order.
+    /// Sends one read and one write. Returns the encoded request and response sizes of the read, and then
+    /// those of the write.
     pub(crate) async fn measure_message_sizes(&self) -> Result<(MessageSizes, MessageSizes), CliError> {
         let mut client = SessionServiceClient::new(self.channel.clone());
         let request_failed =

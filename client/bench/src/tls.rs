@@ -19,10 +19,11 @@ use tokio_rustls::TlsConnector;
 use tonic::transport::{Channel, Endpoint, Uri};
 use tower::service_fn;
 
-/// The HTTP/2 flow-control window per stream. It matches a node's window; the client library uses a different
-/// size.
+/// The HTTP/2 flow-control window per stream, in bytes. It equals a node's window, so that the echo server is
+/// comparable with a node. The client library uses a different size.
 pub(crate) const STREAM_WINDOW_BYTES: u32 = 2 << 20;
-/// The HTTP/2 flow-control window per connection. It matches a node's window.
+/// The HTTP/2 flow-control window per connection, in bytes. It equals a node's window, so that the echo
+/// server is comparable with a node.
 pub(crate) const CONNECTION_WINDOW_BYTES: u32 = 8 << 20;
 
 /// Builds a server configuration for TLS 1.3 that requires client certificates.

@@ -33,10 +33,10 @@ use sojourn_toolkit::output::Output;
 
 use self::args::{Cli, Command, ImportCommand};
 
-/// When the binary is invoked under this name, it runs as a node.
+/// The executable name that makes this binary run as a server node instead of the CLI.
 const NODE_BINARY_NAME: &str = "sojournd";
 
-/// The same allocator as in `sojournd`, because this binary can run as a node.
+/// The jemalloc allocator. `sojournd` uses it too, so a node performs the same when it runs from this binary.
 #[cfg(target_os = "linux")]
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;

@@ -48,7 +48,8 @@ pub(crate) fn format_relative_time(at_ms: u64, now_ms: u64) -> String {
     }
 }
 
-/// Converts Unix milliseconds to a UTC date and time of day. Later times than the calendar supports become its last day.
+/// Converts a Unix time in milliseconds to `((year, month, day), (hour, minute, second))` in UTC. A time
+/// beyond the calendar's range is clamped to the latest supported time.
 fn date_and_time(unix_ms: u64) -> ((i32, u8, u8), (u8, u8, u8)) {
     let seconds = i64::try_from(unix_ms / 1_000).ok();
     let utc = seconds

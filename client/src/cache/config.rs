@@ -35,13 +35,14 @@ pub struct ReadCacheConfig {
     /// The maximum number of cached sessions, from 1 to 1,048,576. The oldest are evicted first. Default:
     /// 10,000.
     pub entries_max: usize,
-    /// The maximum cache size, in bytes. Each session counts as its content plus 512 bytes. The oldest are
-    /// evicted first, and a session larger than the limit is not cached. Default: 16 MiB.
+    /// The maximum cache size, in bytes. Each session counts as the size of its content plus 512 bytes. The
+    /// oldest sessions are evicted first, and a session larger than the limit is not cached. Default: 16 MiB.
     pub bytes_max: usize,
 }
 
 impl ReadCacheConfig {
-    /// Creates settings with the given maximum age, in milliseconds, and default size limits.
+    /// Creates cache settings in which a read is cached for at most `age_max_ms` milliseconds. The size
+    /// limits get their defaults.
     #[must_use]
     pub fn new(age_max_ms: u32) -> Self {
         Self { age_max_ms, entries_max: 10_000, bytes_max: 16 << 20 }

@@ -13,10 +13,10 @@ use crate::model::{Read, Session};
 const ENTRY_OVERHEAD_BYTES: usize = 512;
 
 pub(super) struct CacheEntry {
-    /// The hash of the session ID that the read used.
+    /// The hash of the session ID that the cached read was requested with.
     pub(super) id_hash: [u8; blake3::OUT_LEN],
     pub(super) read: Read,
-    /// The causal token that the read sent.
+    /// The causal token that was sent with the cached read's request. Empty if the request had none.
     pub(super) request_token: Bytes,
     pub(super) expires_at: Instant,
 }
@@ -26,12 +26,12 @@ type SessionHash = [u8; blake3::OUT_LEN];
 pub(super) struct CacheEntries {
     entries_max: usize,
     bytes_max: usize,
-    /// One entry per session, whichever of its IDs was used to read it. Each value is (sequence number, size
-    /// in bytes, entry).
+    /// The cached sessions. A session has at most one entry, even if a rotation gave it several IDs. Each
+    /// value is (insertion sequence number, size in bytes, entry).
     by_session: HashMap<SessionHash, (u64, usize, CacheEntry)>,
-    /// Sessions by insertion sequence number, oldest first.
+    /// The cached sessions by insertion sequence number, so that the oldest can be evicted first.
     by_insertion_order: BTreeMap<u64, SessionHash>,
-    /// Sessions by their change feed key.
+    /// The cached sessions by the key that identifies them in change feed events.
     by_feed_key: HashMap<FeedKey, SessionHash>,
     next_sequence: u64,
     total_bytes: usize,
@@ -108,7 +108,7 @@ impl CacheEntries {
         sessions.iter().for_each(|feed_key| self.remove_by_feed_key(feed_key));
     }
 
-    /// Removes a session's entry, whichever of its IDs was used to read it.
+    /// Removes a session's entry, even if the entry was cached under another ID of the same session.
     pub(super) fn remove(&mut self, session: &SessionHash) {
         if let Some((age, bytes, entry)) = self.by_session.remove(session) {
             self.by_insertion_order.remove(&age);

@@ -23,9 +23,9 @@ pub struct CacheFollow {
 }
 
 impl Client {
-    /// Invalidates the read cache from a namespace's change feed. A session that is updated, revoked or
-    /// expired elsewhere is evicted as soon as the nearest replica reports it. That is usually much sooner
-    /// than `age_max_ms`, which remains the upper bound.
+    /// Subscribes to a namespace's change feed, and uses its events to invalidate the read cache. A session
+    /// that is updated, revoked or expired elsewhere is evicted as soon as the nearest replica reports the
+    /// event. That is usually much sooner than `age_max_ms`, which remains the upper bound.
     ///
     /// # Errors
     /// Returns [`Error::Config`] if [`ClientConfig::read_cache`](crate::ClientConfig::read_cache) is not set.

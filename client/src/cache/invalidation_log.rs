@@ -4,7 +4,8 @@ use std::collections::VecDeque;
 
 use super::FeedKey;
 
-/// The maximum number of invalidations to remember. A read that overlaps more than this is not cached.
+/// The maximum number of invalidations to remember. If more happen during a read, its result is not cached,
+/// because the log can no longer show whether its session was affected.
 const INVALIDATIONS_MAX: usize = 4_096;
 
 /// The most recently invalidated session keys, and the total number of invalidations.
@@ -27,8 +28,8 @@ impl InvalidationLog {
         self.total_count += 1;
     }
 
-    /// Returns true if the session was invalidated after the first `count` invalidations, or if the log no
-    /// longer reaches back that far.
+    /// Returns true if the session `key` was invalidated since the log's total was `earlier_total`. Also
+    /// returns true if the log has dropped some of the invalidations since then.
     pub(super) fn may_contain_since(&self, count: u64, key: &FeedKey) -> bool {
         let newer_count = usize::try_from(self.total_count - count).unwrap_or(usize::MAX);
         newer_count > self.recent_keys.len()

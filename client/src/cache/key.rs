@@ -8,9 +8,10 @@ const NAMESPACE_SEPARATOR: &[u8] = &[0];
 /// IDs.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) struct CacheKey {
-    /// The hash of the session's original ID, which stays the same across rotations.
+    /// The hash of the namespace and the ID that the session was created with. Rotating the session's ID does
+    /// not change this hash.
     pub(super) session_hash: [u8; blake3::OUT_LEN],
-    /// The hash of the full session ID that the caller presented.
+    /// The hash of the namespace and the full session ID that the caller presented.
     pub(super) id_hash: [u8; blake3::OUT_LEN],
 }
 
@@ -24,7 +25,7 @@ impl CacheKey {
         Self { session_hash: hash(original_id(id)), id_hash: hash(id) }
     }
 
-    /// Returns the index of the write counter that covers this session.
+    /// Returns the index of this session's counter among the read cache's write counters.
     pub(super) fn stripe(&self) -> usize {
         self.session_hash[0].into()
     }

@@ -23,10 +23,11 @@ use entries::{CacheEntries, CacheEntry};
 use invalidation_log::InvalidationLog;
 pub(crate) use key::CacheKey;
 
-/// The session key that identifies a session in the change feed.
+/// The 16-byte hash that identifies a session in change feed events, in place of its secret ID.
 type FeedKey = [u8; 16];
 
-/// The number of write counters. Sessions are hashed to these stripes to detect a write that overlaps a read.
+/// The number of write counters in the read cache. Each session hashes to one counter, which reveals whether
+/// a write overlapped a read of that session.
 const STRIPE_COUNT: usize = 256;
 
 /// Caches one client's session reads until they expire or are invalidated.
@@ -37,7 +38,8 @@ pub(crate) struct ReadCache {
 
 struct CacheState {
     entries: CacheEntries,
-    /// One counter per [`Key::stripe`], incremented when this client starts or finishes a write.
+    /// Counters that detect a write during a read. Each session hashes to one counter, which is incremented
+    /// when this client starts or finishes a write to that session.
     write_counters: [u64; STRIPE_COUNT],
     /// The sessions that the change feed invalidated most recently.
     invalidations: InvalidationLog,
@@ -47,10 +49,10 @@ struct CacheState {
 pub(crate) struct PendingRead {
     key: CacheKey,
     sent_at: Instant,
-    /// The stripe's write counter at the start of the read. If the counter has changed since, the result may
-    /// be stale.
+    /// The value of the session's write counter at the start of the read. If the counter has changed since, a
+    /// write may have overlapped the read and made its result stale.
     write_counter: u64,
-    /// The total number of change feed invalidations at the start of the read.
+    /// The number of sessions that change feed events had invalidated when the read started.
     invalidation_count: u64,
 }
 
@@ -67,13 +69,14 @@ impl ReadCache {
         }
     }
 
-    /// Returns the cached read, if it has not expired and is known to cover the causal token.
+    /// Returns the cached read for `key`, unless it has expired. If the causal token `token` is not empty,
+    /// the cached read must have sent or returned that same token.
     pub(crate) fn get(&self, key: &CacheKey, token: &[u8]) -> Option<Read> {
         self.state.lock().entries.get(key, token, runtime::now())
     }
 
-    /// Records the start of a read. Call this before sending the request, because the entry's age counts from
-    /// here.
+    /// Records the start of a read. Call this before sending the request, because the cache entry's age is
+    /// measured from this call.
     pub(crate) fn begin_read(&self, key: CacheKey) -> PendingRead {
         let (write_counter, invalidation_count) = {
             let state = self.state.lock();
@@ -126,7 +129,8 @@ impl ReadCache {
         state.entries.remove_by_feed_key(&feed_key);
     }
 
-    /// Evicts all sessions of a principal after the change feed reports a global logout.
+    /// Evicts all sessions of a principal. Called when the change feed reports that the principal was logged
+    /// out everywhere.
     fn invalidate_principal(&self, principal: &str) {
         let mut state = self.state.lock();
         // The principal of a read in flight is not known yet, so none of those reads may be cached.
@@ -134,8 +138,8 @@ impl ReadCache {
         state.entries.remove_by_principal(principal);
     }
 
-    /// Invalidates a session now, and again when the returned guard is dropped. Reads from before the end of
-    /// the write are then no longer served, whether or not the write succeeded.
+    /// Invalidates a session now, and again when the returned guard is dropped after the write. The cache
+    /// therefore never serves a read that started before the write ended, even if the write failed.
     pub(crate) fn begin_write(&self, key: CacheKey) -> CacheWriteGuard<'_> {
         self.invalidate(&key);
         CacheWriteGuard { cache: self, key }

@@ -34,7 +34,8 @@ macro_rules! write_settings {
                 self
             }
 
-            /// Orders this write after the writes that a causal token covers.
+            /// Orders this write after the writes that an earlier request made or saw. `token` is the causal
+            /// token from that request's response.
             pub fn after(mut self, token: &$crate::CausalToken) -> Self {
                 self.options().causal_token = token.to_wire();
                 self
@@ -72,15 +73,16 @@ macro_rules! read_settings {
                 self
             }
 
-            /// Sets the maximum revocation lag, in milliseconds. The read fails with
-            /// [`Error::RevocationsTooStale`](crate::Error::RevocationsTooStale) unless the responding node
-            /// has every revocation older than this from every region. The result includes the actual lag.
+            /// Sets how far the responding node may be behind on revocations, in milliseconds. The read fails
+            /// with [`Error::RevocationsTooStale`](crate::Error::RevocationsTooStale) unless the node has
+            /// every revocation older than this from every region. The result includes the actual lag.
             pub fn revocations_staleness_ms_max(mut self, staleness_ms_max: u64) -> Self {
                 self.options().revocations_staleness_ms_max = Some(staleness_ms_max);
                 self
             }
 
-            /// Includes the responding node's revocation lag for each region in the result.
+            /// Makes the result report how far the responding node may be behind on each region's
+            /// revocations.
             pub fn report_revocations_staleness(mut self) -> Self {
                 self.options().report_revocations_staleness = true;
                 self
@@ -93,8 +95,9 @@ macro_rules! read_settings {
                 self
             }
 
-            /// Fails with [`Error::LoginNeeded`](crate::Error::LoginNeeded) unless the session has a login at
-            /// assurance level `level_min` or higher that is no older than `age_max`.
+            /// Requires a login that is no older than `age_max`, at an assurance level (authentication
+            /// strength) of at least `level_min`. Otherwise the read fails with
+            /// [`Error::LoginNeeded`](crate::Error::LoginNeeded).
             pub fn recent_login(mut self, level_min: u32, age_max: std::time::Duration) -> Self {
                 self.options().login_level_min = level_min;
                 let age_ms_max = u64::try_from(age_max.as_millis()).unwrap_or(u64::MAX);
@@ -102,7 +105,8 @@ macro_rules! read_settings {
                 self
             }
 
-            /// Makes the read see at least the writes that a causal token covers.
+            /// Makes the read see at least the writes that an earlier request made or saw. `token` is the
+            /// causal token from that request's response.
             pub fn after(mut self, token: &$crate::CausalToken) -> Self {
                 self.options().causal_token = token.to_wire();
                 self

@@ -37,14 +37,15 @@ impl<'c> CreateCall<'c> {
     }
 
     /// Sets the idle timeout, in milliseconds. It must not exceed the limit in the namespace's policy.
-    /// Defaults to the policy's value, or else the node's.
+    /// Defaults to the timeout in that policy, or else the timeout in the node's configuration.
     pub fn idle_timeout_ms(mut self, timeout_ms: u64) -> Self {
         self.request.idle_timeout_ms = timeout_ms;
         self
     }
 
     /// Sets the absolute timeout (maximum lifetime), in milliseconds. It must not exceed the limit in the
-    /// namespace's policy. Defaults to the policy's value, or else the node's.
+    /// namespace's policy. Defaults to the timeout in that policy, or else the timeout in the node's
+    /// configuration.
     pub fn absolute_timeout_ms(mut self, timeout_ms: u64) -> Self {
         self.request.absolute_timeout_ms = timeout_ms;
         self
@@ -57,9 +58,9 @@ impl<'c> CreateCall<'c> {
         self
     }
 
-    /// Uses an ID that the application's framework generated, instead of letting the node generate one. The
-    /// namespace's policy must allow adopted IDs. If the policy does not say, the node's configuration
-    /// decides.
+    /// Creates the session with an ID that the application supplies (an adopted ID), instead of letting the
+    /// node generate one. The namespace's policy must allow adopted IDs. If the policy has no such setting,
+    /// the node's configuration decides.
     pub fn adopted_id(mut self, id: &SessionId) -> Self {
         id.reveal().clone_into(&mut self.request.adopted_session_id);
         self

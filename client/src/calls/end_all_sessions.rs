@@ -34,7 +34,7 @@ impl<'c> EndAllSessionsCall<'c> {
         Self { client, request, timeout_ms: None }
     }
 
-    /// Exempts one of the principal's live sessions from the logout.
+    /// Exempts the session `id` from the logout. It must be a live session of the same principal.
     pub fn keep(mut self, id: &SessionId) -> Self {
         self.request.keep_session_id = id.reveal().to_owned();
         self

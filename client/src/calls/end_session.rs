@@ -1,4 +1,4 @@
-//! The request builder for revoking one of a principal's sessions by reference.
+//! The request builder for revoking a session that was picked from a principal's session list.
 
 use std::future::IntoFuture;
 

@@ -33,7 +33,8 @@ impl<'c> GetCall<'c> {
         Self { client, request: GetRequest { namespace, session_id, options: None }, timeout_ms: None }
     }
 
-    /// Also extends the idle timeout, in the same request. The read then bypasses the cache and needs the `app` role.
+    /// Makes the read extend the session's idle timeout. Such a read bypasses the cache, and the client needs
+    /// the `app` role for it.
     pub fn touch(mut self) -> Self {
         self.options().touch = true;
         self

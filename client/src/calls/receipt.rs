@@ -16,7 +16,7 @@ use crate::error::Error;
 use crate::model::{CausalToken, Receipt, SessionId};
 use crate::routing::RouteTarget;
 
-/// A request for the receipt of a revocation. Created by [`Client::receipt`].
+/// A request that checks which regions have applied a session's revocation. Created by [`Client::receipt`].
 #[must_use = "a request does nothing until it is awaited"]
 pub struct ReceiptCall<'c> {
     client: &'c Client,
@@ -46,7 +46,7 @@ impl<'c> ReceiptCall<'c> {
     }
 }
 
-/// A request for the receipt of a logout made through a principal or namespace. Created by
+/// A request that checks which regions have applied a logout by principal or by namespace. Created by
 /// [`Client::principal_receipt`].
 #[must_use = "a request does nothing until it is awaited"]
 pub struct PrincipalReceiptCall<'c> {

@@ -34,27 +34,28 @@ impl<'c> RotateCall<'c> {
         Self { client, request, timeout_ms: None }
     }
 
-    /// Sets changes to apply in the same write. With [`Changes::auth`], the rotation is a login or a step-up
-    /// authentication.
+    /// Sets changes to apply atomically with the rotation. If they include [`Changes::auth`], the rotation is
+    /// a login or a step-up authentication.
     pub fn changes(mut self, changes: Changes) -> Self {
         self.request.changes = Some(changes.into_wire());
         self
     }
 
-    /// Sets how long the old ID remains valid, in milliseconds. The default is 30,000 and the maximum is
-    /// 600,000. A value of 0 invalidates it immediately, as a login or step-up authentication always does.
+    /// Sets the grace period: how long the old ID remains valid, in milliseconds. The default is 30,000 and
+    /// the maximum is 600,000. With 0, the old ID becomes invalid immediately. A login or step-up
+    /// authentication never has a grace period.
     pub fn grace_ms(mut self, grace_ms: u32) -> Self {
         self.request.grace_ms = Some(grace_ms);
         self
     }
 
-    /// Also extends the idle timeout.
+    /// Makes the rotation extend the session's idle timeout.
     pub fn touch(mut self) -> Self {
         self.request.touch = true;
         self
     }
 
-    /// Also returns the updated session, in [`Rotated::session`].
+    /// Makes the response include the updated session, in [`Rotated::session`].
     pub fn return_session(mut self) -> Self {
         self.request.return_session = true;
         self

@@ -11,8 +11,8 @@ use crate::error::Error;
 
 /// A request that replaces a namespace's policy. Created by [`Client::set_policy`].
 ///
-/// The consistency levels inside the policy apply to sessions only. This write uses the level set on this
-/// request.
+/// The consistency levels inside the policy apply only to session requests. The policy itself is written at
+/// the consistency level set on this request.
 #[must_use = "a request does nothing until it is awaited"]
 pub struct SetPolicyCall<'c> {
     client: &'c Client,

@@ -32,8 +32,8 @@ impl<'c> TouchCall<'c> {
         Self { client, request, timeout_ms: None }
     }
 
-    /// Also changes the session's idle timeout. See
-    /// [`UpdateCall::idle_timeout_ms`](crate::UpdateCall::idle_timeout_ms).
+    /// Changes the session's idle timeout to `timeout_ms` milliseconds as part of the touch. See
+    /// [`UpdateCall::idle_timeout_ms`](crate::UpdateCall::idle_timeout_ms) for the limits.
     pub fn idle_timeout_ms(mut self, timeout_ms: u64) -> Self {
         self.request.idle_timeout_ms = Some(timeout_ms);
         self

@@ -35,7 +35,7 @@ impl<'c> UpdateCall<'c> {
         Self { client, request, timeout_ms: None }
     }
 
-    /// Also extends the idle timeout, which an update does not do by default.
+    /// Makes the update extend the session's idle timeout, which an update does not do by default.
     pub fn touch(mut self) -> Self {
         self.request.touch = true;
         self
@@ -61,8 +61,9 @@ impl<'c> UpdateCall<'c> {
         self.touch()
     }
 
-    /// Compare-and-set: applies the update only if the attribute has this value, of the same kind, at the
-    /// replica that handles the request. Otherwise the request fails with [`Error::NotAsExpected`].
+    /// Makes the update a compare-and-set: it is applied only if the attribute `name` equals `value` at the
+    /// replica that handles the request. The kind (text, JSON or bytes) must match too. Otherwise the request
+    /// fails with [`Error::NotAsExpected`].
     ///
     /// If two callers race at the same replica, one of them fails. This is not a lock: another replica can
     /// accept a concurrent update, and then the last writer wins.
@@ -73,13 +74,14 @@ impl<'c> UpdateCall<'c> {
         self
     }
 
-    /// Like [`Self::expect_here`], but requires that the attribute does not exist.
+    /// Applies the update only if the attribute `name` does not exist at the replica that handles the
+    /// request. Otherwise behaves like [`Self::expect_here`].
     pub fn expect_absent_here(mut self, name: &str) -> Self {
         self.request.expected_here.push(Expectation { name: name.to_owned(), value: None });
         self
     }
 
-    /// Also returns the updated session, in [`Updated::session`].
+    /// Makes the response include the updated session, in [`Updated::session`].
     pub fn return_session(mut self) -> Self {
         self.request.return_session = true;
         self

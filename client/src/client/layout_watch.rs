@@ -17,17 +17,17 @@ use crate::routing::{NodeIdentity, RouteTarget};
 use crate::runtime::{self, Environment};
 use crate::transport::Dialer;
 
-/// The maximum backoff before reconnecting a failed layout watch, in milliseconds.
+/// The maximum backoff before reopening a failed stream of partition layout updates, in milliseconds.
 const RECONNECT_BACKOFF_MS_MAX: u32 = 5_000;
 
-/// The layout from the first endpoint that responded, and the region that the client will prefer.
+/// The partition layout from the first endpoint that responded, and the region that the client will prefer.
 pub(super) struct InitialLayout {
     pub(super) layout: Layout,
     pub(super) region: String,
 }
 
-/// Tries the endpoints in order until one returns a layout. Repeats with backoff until `request_timeout_ms`
-/// has passed.
+/// Tries the configured endpoints in order until one returns the partition layout. Repeats with backoff until
+/// `request_timeout_ms` has passed.
 pub(super) async fn fetch_initial_layout(
     config: &ClientConfig,
     environment: &Environment,
@@ -76,7 +76,7 @@ async fn fetch_layout_from_seed(
     Ok(InitialLayout { layout, region })
 }
 
-/// Keeps the client's layout up to date until the last clone of the client is dropped.
+/// Keeps the client's copy of the partition layout up to date until the last clone of the client is dropped.
 pub(super) async fn watch_layout_until_shutdown(
     client: Weak<ClientInner>,
     shutdown_rx: oneshot::Receiver<()>,
@@ -94,11 +94,13 @@ async fn watch_and_reconnect(client: &Weak<ClientInner>) {
     }
 }
 
-/// The layout watch's failover state, which decides which node or endpoint to watch next.
+/// The failover state of the task that streams partition layout updates. It determines which node or endpoint
+/// the task connects to next.
 #[derive(Default)]
 struct LayoutWatcher {
-    /// The indexes of nodes that are skipped until all others have been tried. Otherwise the client would
-    /// keep retrying the nodes in its own region, even if they are permanently gone.
+    /// The indexes of the nodes that were already tried. They are skipped until all other nodes have been
+    /// tried. Otherwise the client would keep retrying the nodes in its own region, even if they are
+    /// permanently gone.
     tried_nodes: Vec<usize>,
     /// The number of failed attempts since the last layout was received.
     failures: u32,
@@ -107,8 +109,8 @@ struct LayoutWatcher {
 }
 
 impl LayoutWatcher {
-    /// Watches one node's layout until the stream fails, and returns the delay before the next attempt.
-    /// Returns `None` if the client was dropped.
+    /// Streams partition layout updates from one node until the stream fails, and returns the delay before
+    /// the next attempt. Returns `None` if the client was dropped.
     async fn watch_once(&mut self, client: &Weak<ClientInner>) -> Option<Duration> {
         let (mut cluster, watched_node, limit) = {
             let inner = client.upgrade()?;
@@ -136,8 +138,8 @@ impl LayoutWatcher {
         Some(inner.backoff(RECONNECT_BACKOFF_MS_MAX).delay_after(self.failures.max(1)))
     }
 
-    /// Chooses the next server to watch, alternating between layout nodes and configured endpoints after each
-    /// failure.
+    /// Chooses the server to stream layout updates from next. After each failure, alternates between the
+    /// nodes in the current layout and the configured endpoints.
     ///
     /// The endpoints are needed because all nodes may have moved to new addresses, which the endpoints' host
     /// names still resolve to.
@@ -161,8 +163,9 @@ impl LayoutWatcher {
     }
 }
 
-/// Installs `layout` if it is newer than the current one. If all known nodes are unreachable, installs it
-/// even if it is not newer, because the current layout is useless. Always ignores a layout without nodes.
+/// Makes the client route requests by `layout`, if it is newer than the current layout. If all known nodes
+/// are unreachable, installs `layout` even if it is not newer, because the current layout is useless. Always
+/// ignores a layout without nodes.
 fn install_layout(inner: &ClientInner, layout: &Layout, all_nodes_unreachable: bool) {
     let current: Arc<Routes> = inner.routes();
     let is_newer = (layout.version, layout.epoch) > (current.table.version, current.table.epoch);

@@ -64,19 +64,21 @@ pub(crate) struct ClientInner {
     _shutdown_tx: oneshot::Sender<()>,
 }
 
-/// The deadline of one request, and the properties that decide how its attempts are timed and hedged.
+/// The deadline of one request, and the properties that determine its per-attempt timeout and whether it may
+/// be hedged (sent to a second node concurrently).
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RequestSettings {
     pub(crate) deadline: Instant,
     /// True if the node may have to wait for other replicas. `attempt_timeout_ms` then does not apply.
     pub(crate) waits_for_replicas: bool,
-    /// True if the request does not require replicas in other regions. Only such requests are hedged.
+    /// True if the request does not require replicas in other regions. Only such requests may be hedged (sent
+    /// to a second node when the first is unresponsive).
     pub(crate) is_region_local: bool,
 }
 
 impl RequestSettings {
-    /// Adjusts the settings for a request that waits for regions to apply a revocation, if
-    /// `waits_for_regions` is true.
+    /// If `waits_for_regions` is true, marks the request as one that waits for regions to apply a revocation.
+    /// Such a request has no per-attempt timeout, and is never sent to two nodes concurrently.
     pub(crate) fn with_region_wait(self, waits_for_regions: bool) -> Self {
         Self {
             waits_for_replicas: self.waits_for_replicas || waits_for_regions,
@@ -157,7 +159,8 @@ impl Client {
         UpdateCall::new(self, namespace, id, changes)
     }
 
-    /// Extends a live session's idle timeout, counting from now. The absolute deadline never moves.
+    /// Marks a live session as in use, which restarts its idle timeout. The session's maximum lifetime
+    /// (absolute deadline) is never extended.
     pub fn touch(&self, namespace: &str, id: &SessionId) -> TouchCall<'_> {
         TouchCall::new(self, namespace, id)
     }
@@ -190,8 +193,8 @@ impl Client {
         RevokeCall::new(self, namespace, id, reason)
     }
 
-    /// Reports which regions have applied a revocation so far. `token` comes from the revocation's first
-    /// receipt, and works in any region.
+    /// Reports which regions have applied a session's revocation so far. `token` comes from the receipt that
+    /// the revocation returned, and works in any region.
     ///
     /// If the receipt stays pending in every region, the revocation was lost together with the only node that
     /// had it. Revoke the session again.
@@ -244,8 +247,8 @@ impl Client {
         }
     }
 
-    /// Returns the settings for a write. Adds a random idempotency key if there is none, so that a retry at
-    /// the same node is not applied twice.
+    /// Returns the settings for a write. Adds a random idempotency key to `options` if they have none, so
+    /// that a retry at the same node is not applied twice.
     pub(crate) fn prepare_write(
         &self,
         timeout_ms: Option<u32>,
@@ -264,7 +267,7 @@ impl Client {
         self.inner.cache.as_ref()
     }
 
-    /// Returns a token service client for each node, in order of preference.
+    /// Returns a token service client for each node, starting with the nodes in the client's region.
     #[cfg(feature = "tokens")]
     pub(crate) fn token_clients(&self) -> Vec<TokenServiceClient<Channel>> {
         self.inner
@@ -285,7 +288,8 @@ impl Client {
         Bytes::copy_from_slice(&self.inner.environment.random_key())
     }
 
-    /// Returns the estimate of the cluster's clock, which session timestamps must be compared with.
+    /// Returns the client's estimate of the cluster's clock. Compare session timestamps with this clock,
+    /// because the local wall clock may be wrong.
     pub(crate) fn cluster_clock(&self) -> &ClusterClock {
         &self.inner.cluster_clock
     }
@@ -320,7 +324,8 @@ impl ClientInner {
         self.routes.read().clone()
     }
 
-    /// Returns a cluster service client for the node at `address`, even if that node is not in the layout.
+    /// Returns a cluster service client for the node at `address`, even if that node is not in the client's
+    /// routing table.
     pub(crate) fn cluster_client_at(&self, address: &str) -> ClusterServiceClient<Channel> {
         let routes = self.routes();
         let known = routes.nodes.iter().find(|node| node.identity.address == address);
@@ -335,7 +340,7 @@ impl ClientInner {
         ClusterServiceClient::new(channel).max_decoding_message_size(self.config.message_bytes_max)
     }
 
-    /// Returns a cluster service client for each node, in order of preference.
+    /// Returns a cluster service client for each node, starting with the nodes in the client's region.
     pub(crate) fn cluster_clients(&self) -> Vec<ClusterServiceClient<Channel>> {
         self.channels_by_preference(RouteTarget::AnyNode)
             .into_iter()
@@ -343,14 +348,15 @@ impl ClientInner {
             .collect()
     }
 
-    /// Returns a directory service client for each node, in order of preference.
+    /// Returns a directory service client for each node, starting with the nodes in the client's region.
     pub(crate) fn directory_clients(&self) -> Vec<DirectoryServiceClient<Channel>> {
         let bytes_max = self.config.message_bytes_max;
         let client = |channel| DirectoryServiceClient::new(channel).max_decoding_message_size(bytes_max);
         self.channels_by_preference(RouteTarget::AnyNode).into_iter().map(client).collect()
     }
 
-    /// Returns a channel to each node for unary requests, in order of preference for `target`.
+    /// Returns a channel to each node for unary requests, in the order in which a request for `target` should
+    /// try them.
     fn channels_by_preference(&self, target: RouteTarget) -> Vec<Channel> {
         let routes = self.routes();
         let order = routes.table.nodes_by_preference(target, self.next_round_robin_offset());

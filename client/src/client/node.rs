@@ -16,13 +16,14 @@ use crate::routing::{NodeHealth, NodeIdentity};
 use crate::runtime;
 use crate::transport::Dialer;
 
-/// A pool of pipeline streams to one node, with the node's health. Each stream is opened on first use.
+/// The client's connections to one node, and that node's health. Each connection carries one multiplexed
+/// request stream (a pipeline), which is opened on first use.
 pub(super) struct NodePool {
     pub(super) identity: NodeIdentity,
     pub(super) health: NodeHealth,
     pipeline_limits: PipelineLimits,
     message_bytes_max: usize,
-    /// Each stream has its own connection, so that the node can spread the load over its cores.
+    /// One connection per request stream, so that the node can spread the load over its cores.
     connections: Vec<PooledConnection>,
     next_connection: AtomicUsize,
 }
@@ -53,8 +54,8 @@ impl NodePool {
         Self { identity, health, pipeline_limits, message_bytes_max, connections, next_connection }
     }
 
-    /// Returns the next pipeline in round-robin order. Opens a new stream if that pipeline is missing or
-    /// closed.
+    /// Returns the next of the node's request streams (pipelines) in round-robin order. Opens a new stream if
+    /// that one is missing or closed.
     pub(super) fn next_pipeline(&self) -> Option<Arc<Pipeline>> {
         let index =
             self.next_connection.fetch_add(1, Ordering::Relaxed).checked_rem(self.connections.len())?;
@@ -79,7 +80,8 @@ impl NodePool {
         pipelines.map(|pipeline| pipeline.response_count()).sum()
     }
 
-    /// Returns a channel for unary requests, which do not use a pipeline.
+    /// Returns a channel to the node for unary requests, which are not sent over the multiplexed request
+    /// streams.
     pub(super) fn channel(&self) -> Option<Channel> {
         Some(self.connections.first()?.channel.clone())
     }
@@ -95,7 +97,7 @@ impl Drop for NodePool {
     }
 }
 
-/// Runs a pipeline's stream until it ends, and then fails the requests that remain.
+/// Runs a pipeline's gRPC stream until it ends, and then fails the requests that have no response yet.
 async fn run_pipeline(channel: Channel, pipeline: Arc<Pipeline>, message_bytes_max: usize) {
     let received = tokio::select! {
         received = receive_responses(channel, &pipeline, message_bytes_max) => received,
@@ -107,7 +109,7 @@ async fn run_pipeline(channel: Channel, pipeline: Arc<Pipeline>, message_bytes_m
     }
 }
 
-/// Opens the stream and dispatches responses to their callers until the node ends the stream.
+/// Opens a pipeline's gRPC stream, and dispatches responses to their callers until the node ends the stream.
 async fn receive_responses(
     channel: Channel,
     pipeline: &Arc<Pipeline>,

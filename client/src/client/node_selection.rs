@@ -11,16 +11,18 @@ use super::ClientInner;
 use super::node::NodePool;
 use crate::routing::{RouteTarget, RoutingTable};
 
-/// The key prefix of the global partition. No session key starts with it.
+/// The prefix of every record key in the global partition, which stores policies and principals. No session
+/// key starts with this prefix.
 const GLOBAL_KEY_PREFIX: [u8; 2] = [0xff; 2];
 
 impl ClientInner {
-    /// Returns the numbers of all session partitions, without the global partition.
+    /// Returns the numbers of all partitions that store sessions. This excludes the global partition, which
+    /// stores policies and principals.
     pub(crate) fn session_partitions(&self) -> BTreeSet<u32> {
         (0..self.routes().table.partition_count()).collect()
     }
 
-    /// Returns the partition that `target` maps to, or `None` if the target is any node.
+    /// Returns the partition that `target` maps to, or `None` for `RouteTarget::AnyNode`.
     pub(crate) fn partition_of(&self, target: RouteTarget) -> Option<u32> {
         self.routes().table.partition_of(target)
     }
@@ -28,7 +30,7 @@ impl ClientInner {
     /// Returns the index of the node to stream a partition's change feed from.
     ///
     /// Chooses the first healthy replica that is not in `failed_nodes`, preferring the client's region. If
-    /// there is none, rotates through all replicas.
+    /// there is none, picks one of the partition's replicas in round-robin order.
     pub(crate) fn choose_feed_node(
         &self,
         partition: u32,
@@ -45,7 +47,7 @@ impl ClientInner {
         holders.iter().copied().find(is_usable).or_else(|| holders.get(fallback).copied())
     }
 
-    /// Returns the label and a feed service client for the node with this index.
+    /// Returns the `region/name` label and a change feed client for the node at `index` in the routing table.
     pub(crate) fn feed_client_at(&self, index: usize) -> Option<(String, FeedServiceClient<Channel>)> {
         let routes = self.routes();
         let node = routes.nodes.get(index)?;
@@ -54,7 +56,8 @@ impl ClientInner {
         Some((node_label(node), client))
     }
 
-    /// Returns the number of session partitions. This is also the partition number of the global partition.
+    /// Returns the number of partitions that store sessions. They are numbered from 0, so this is also the
+    /// number that identifies the extra global partition.
     pub(crate) fn partition_count(&self) -> u32 {
         self.routes().table.partition_count()
     }
@@ -66,8 +69,8 @@ impl ClientInner {
         partition.unwrap_or_else(|| self.partition_count())
     }
 
-    /// Returns an export service client for a replica of `partition`. Successive attempts, counted from 1,
-    /// rotate through the replicas.
+    /// Returns an export service client for a replica of `partition`. `attempt` counts from 1, and each
+    /// further attempt selects the next replica.
     pub(crate) fn export_client(&self, partition: u32, attempt: u32) -> Option<ExportServiceClient<Channel>> {
         let routes = self.routes();
         let holders = replica_nodes(&routes.table, partition);
@@ -77,7 +80,8 @@ impl ClientInner {
         Some(ExportServiceClient::new(channel).max_decoding_message_size(bytes_max))
     }
 
-    /// Returns an explain service client for each node, in order of preference for `target`.
+    /// Returns an explain service client for each node, in the order in which a request for `target` should
+    /// try them.
     pub(crate) fn explain_clients(&self, target: RouteTarget) -> Vec<ExplainServiceClient<Channel>> {
         let bytes_max = self.config.message_bytes_max;
         let client = |channel| ExplainServiceClient::new(channel).max_decoding_message_size(bytes_max);
@@ -85,7 +89,8 @@ impl ClientInner {
     }
 }
 
-/// Returns the indexes of the nodes that store a partition. Every node stores the global partition.
+/// Returns the indexes of the nodes that store `partition`. For the global partition, which contains policies
+/// and principals, that is every node.
 fn replica_nodes(table: &RoutingTable, partition: u32) -> Vec<usize> {
     if partition >= table.partition_count() {
         return table.nodes_by_preference(RouteTarget::AnyNode, 0).collect();
@@ -93,7 +98,8 @@ fn replica_nodes(table: &RoutingTable, partition: u32) -> Vec<usize> {
     table.partition_replicas(partition).collect()
 }
 
-/// Returns `region/name`, which identifies a node. The name alone is unique only within a region.
+/// Returns the label `region/name`, which identifies a node. The region is included because a name is unique
+/// only within its region.
 fn node_label(node: &NodePool) -> String {
     format!("{}/{}", node.identity.region, node.identity.name)
 }

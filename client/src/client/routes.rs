@@ -10,7 +10,7 @@ use crate::config::ClientConfig;
 use crate::routing::{RouteTarget, RoutingTable};
 use crate::transport::Dialer;
 
-/// A routing table and its nodes' connection pools. `nodes[i]` belongs to node `i` of the table.
+/// A routing table and its nodes' connection pools. `node_pools[i]` belongs to node `i` of the table.
 #[derive(Default)]
 pub(super) struct Routes {
     pub(super) table: RoutingTable,
@@ -18,8 +18,8 @@ pub(super) struct Routes {
 }
 
 impl Routes {
-    /// Builds the routes for a layout. Reuses the connection pools in `previous` for unchanged nodes. New
-    /// pools connect on first use.
+    /// Builds the routes for a partition layout. Reuses the connection pools in `previous` for unchanged
+    /// nodes. New pools connect on first use.
     pub(super) fn new(
         layout: &Layout,
         region: &str,

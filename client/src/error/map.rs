@@ -6,7 +6,7 @@ use tonic::{Code, Status};
 use super::details;
 use super::{Details, Error, Partial};
 
-/// Converts the error of a single request in a pipeline stream or batch.
+/// Converts the protobuf error for a single request in a multiplexed stream or batch into an `Error`.
 pub(crate) fn from_wire(error: v1::Error) -> Error {
     let details = Details {
         message: error.message,
@@ -17,13 +17,13 @@ pub(crate) fn from_wire(error: v1::Error) -> Error {
     classify(Code::from_i32(error.code), details)
 }
 
-/// Converts a gRPC status that a node returned.
+/// Converts a gRPC status that a node returned into an `Error`.
 fn from_status(status: &Status) -> Error {
     classify(status.code(), details::from_status(status))
 }
 
-/// Converts the failure of a connection or a whole stream. The result is retryable, unless the node denied
-/// this client access.
+/// Converts the failure of a connection or a whole stream into an `Error`. The result is retryable, unless
+/// the node denied this client access.
 pub(crate) fn from_stream_failure(status: &Status) -> Error {
     match (from_status(status), root_cause(status)) {
         (error @ Error::PermissionDenied(_), _) => error,
@@ -33,7 +33,8 @@ pub(crate) fn from_stream_failure(status: &Status) -> Error {
     }
 }
 
-/// Converts the failure of a unary request, which is either a node's response or a transport error.
+/// Converts the failure of a unary request into an `Error`. `status` is either a node's response or a
+/// transport error.
 pub(crate) fn from_unary_failure(status: &Status) -> Error {
     if std::error::Error::source(status).is_some() {
         from_stream_failure(status)
@@ -51,7 +52,8 @@ fn root_cause(status: &Status) -> Option<String> {
     Some(cause.to_string())
 }
 
-/// Chooses the `Error` variant by reason, and falls back to the status code for any other reason.
+/// Chooses the `Error` variant from the node's reason code in `details`. Falls back to the gRPC status code
+/// if the reason has no variant of its own.
 fn classify(code: Code, details: Details) -> Error {
     let details = Box::new(details);
     match details.reason.as_str() {

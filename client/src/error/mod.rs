@@ -20,8 +20,8 @@ pub(crate) use map::{from_stream_failure, from_unary_failure, from_wire};
 #[derive(Clone, Debug, Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// The namespace has no live session with this ID. The ID is unknown, or the session has expired. The
-    /// responding node has checked with the other regions.
+    /// The namespace has no live session with this ID: the ID is unknown, or the session has expired. The
+    /// responding node checked with the other regions before it reported this.
     #[error("session not found: the ID is unknown or the session has expired")]
     NotFound,
     /// The session was permanently revoked. The metadata keys `revoke_reason` and `revoked_at_ms` say why and
@@ -29,14 +29,15 @@ pub enum Error {
     #[error("session revoked: {0}")]
     Revoked(Box<Details>),
     /// The session's ID was rotated, and this old ID is no longer valid. The metadata key `rotated_at_ms`
-    /// says when. The attempt to use it is recorded for auditing.
+    /// gives the time of the rotation. The node records the use of the old ID for auditing.
     #[error("session ID was rotated: {0}")]
     Rotated(Box<Details>),
-    /// Another request has already rotated this ID. It remains valid during its grace period, but cannot be
-    /// rotated again. Nothing was changed.
+    /// Another request has already rotated this session ID. The ID remains valid during its grace period, but
+    /// cannot be rotated again. Nothing was changed.
     #[error("session ID was already rotated: {0}")]
     AlreadyRotated(Box<Details>),
-    /// A session with this adopted ID exists or has existed.
+    /// The request tried to create a session with an application-supplied ID, but a session with that ID
+    /// exists or has existed.
     #[error("a session with this ID already exists")]
     AlreadyExists,
     /// The request is invalid, so retrying it will not help. The metadata says what is allowed.
@@ -64,15 +65,15 @@ pub enum Error {
     /// Too few replicas responded to a read in time. Nothing was changed.
     #[error("consistency level not reached: {0}")]
     ConsistencyNotReached(Box<Details>),
-    /// The replica's revocation lag exceeds the bound that the read set. The metadata has the keys
-    /// `staleness_ms`, `staleness_ms_max` and `regions`.
+    /// The replica may be further behind on other regions' revocations than the read allows. The metadata has
+    /// the keys `staleness_ms`, `staleness_ms_max` and `regions`.
     #[error("revocations too stale: {0}")]
     RevocationsTooStale(Box<Details>),
     /// The session has no login that is as strong and as recent as the read requires. The metadata key
-    /// `missing` is `login`, `level` or `age`.
+    /// `missing` names the unmet requirement: `login`, `level` or `age`.
     #[error("login required: {0}")]
     LoginNeeded(Box<Details>),
-    /// The client's certificate was rejected, or the client has no grant for this request.
+    /// The client's certificate was rejected, or the client lacks the role that this request requires.
     #[error("permission denied: {0}")]
     PermissionDenied(Box<Details>),
     /// The node is overloaded or is rate limiting this client, or the client's send queue to it is full.
@@ -98,9 +99,10 @@ pub enum Error {
 /// The details of an error, as reported by a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Details {
-    /// A human-readable description.
+    /// A human-readable description of the error.
     pub message: String,
-    /// A machine-readable reason from docs/reference/grpc.md, or empty.
+    /// A machine-readable error code such as `SESSION_REVOKED`, as listed in docs/reference/grpc.md. Empty if
+    /// the node sent none.
     pub reason: String,
     /// Details that depend on the reason, for example `field`, `limit` and `actual`.
     pub metadata: BTreeMap<String, String>,
@@ -132,8 +134,8 @@ impl Error {
         matches!(self, Self::Unavailable(_) | Self::Overloaded(_) | Self::RevocationsTooStale(_))
     }
 
-    /// Returns true if this ID definitely no longer gives access to a session: it is unknown, expired,
-    /// revoked or rotated.
+    /// Returns true if the request's session ID is definitely no longer valid: it is unknown or was rotated,
+    /// or its session has expired or was revoked.
     #[must_use]
     pub fn is_gone(&self) -> bool {
         matches!(self, Self::NotFound | Self::Revoked(_) | Self::Rotated(_))
@@ -171,8 +173,8 @@ impl Error {
         Self::Protocol(Details::from_message(message))
     }
 
-    /// Returns a machine-readable reason. This is the node's reason, as listed in docs/reference/grpc.md. If
-    /// the node sent none, it is derived from the variant.
+    /// Returns a machine-readable error code such as `SESSION_REVOKED`, as listed in docs/reference/grpc.md.
+    /// If the node sent no code, it is derived from the variant.
     #[must_use]
     pub fn reason(&self) -> &str {
         if let Some(details) = self.details().filter(|details| !details.reason.is_empty()) {

@@ -11,11 +11,11 @@ use crate::model::{CausalToken, SessionId};
 pub struct Partial {
     /// The regions in which enough replicas confirmed the write.
     pub applied: Vec<String>,
-    /// The regions in which confirmations are still missing.
+    /// The regions in which too few replicas have confirmed the write so far.
     pub pending: Vec<String>,
     /// The session's new ID, if the write created the session or rotated its ID.
     pub new_id: Option<SessionId>,
-    /// Pass this token to a later request to see at least this write.
+    /// A causal token. A later request that passes it, in any region, sees at least this write.
     pub token: CausalToken,
     /// The error details from the node.
     pub details: Details,

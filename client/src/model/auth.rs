@@ -9,10 +9,10 @@ use sojourn_proto::session::v1;
 /// concurrent writes never mixes two identities.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Auth {
-    /// The application's name for the user or machine. Empty means anonymous.
+    /// The application's name for the authenticated user or machine. Empty means anonymous.
     pub principal: String,
-    /// The assurance level, from 0 (anonymous) upward. If logins are concurrent, the one with the lower level
-    /// wins.
+    /// The assurance level: how strongly the user authenticated, from 0 (anonymous) upward. If logins are
+    /// concurrent, the one with the lower level wins.
     pub level: u32,
     /// The authentication methods that were used, for example `pwd` or `otp` (RFC 8176).
     pub methods: Vec<String>,
@@ -25,20 +25,22 @@ pub struct Auth {
 }
 
 impl Auth {
-    /// Creates a login for a principal at assurance level 1.
+    /// Creates a login for a principal (a user or machine) at assurance level 1, the lowest authenticated
+    /// level.
     #[must_use]
     pub fn new(principal: impl Into<String>) -> Self {
         Self { principal: principal.into(), level: 1, ..Self::default() }
     }
 
-    /// Sets the assurance level.
+    /// Sets the assurance level, which says how strongly the user authenticated: for example, 1 for a
+    /// password and 2 for a second factor.
     #[must_use]
     pub fn level(mut self, level: u32) -> Self {
         self.level = level;
         self
     }
 
-    /// Adds an authentication method.
+    /// Adds an authentication method that was used, for example `pwd` or `otp` (RFC 8176).
     #[must_use]
     pub fn method(mut self, method: impl Into<String>) -> Self {
         self.methods.push(method.into());
@@ -52,7 +54,7 @@ impl Auth {
         self
     }
 
-    /// Adds a role.
+    /// Adds an application-defined role that the principal has in this session.
     #[must_use]
     pub fn role(mut self, role: impl Into<String>) -> Self {
         self.roles.push(role.into());

@@ -17,7 +17,8 @@ pub struct Changes {
     /// New attribute values by name. `None` removes the attribute.
     pub(super) attributes: BTreeMap<String, Option<Value>>,
     pub(super) counters: BTreeMap<String, i64>,
-    /// Membership changes by set name and member. True adds the member, and false removes it.
+    /// The members to add to or remove from each set, by set name. True adds the member, and false removes
+    /// it.
     pub(super) sets: BTreeMap<String, BTreeMap<Bytes, bool>>,
     pub(super) auth: Option<Auth>,
     pub(super) device: String,
@@ -65,7 +66,7 @@ impl Changes {
         self.change_member(set.into(), member.into(), false)
     }
 
-    /// Replaces the session's login.
+    /// Replaces the session's login: its principal, roles and other authentication state.
     #[must_use]
     pub fn auth(mut self, auth: Auth) -> Self {
         self.auth = Some(auth);

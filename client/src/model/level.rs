@@ -5,19 +5,19 @@ use sojourn_proto::session::v1;
 /// The consistency level: how many replicas must take part in a request before the node responds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Consistency {
-    /// One replica in the region that receives the request.
+    /// Requires one replica in the region that receives the request.
     #[default]
     LocalOne,
-    /// A majority of the replicas in the region that receives the request.
+    /// Requires a majority of the replicas in the region that receives the request.
     LocalQuorum,
-    /// A majority of the replicas in each region. Valid for writes only.
+    /// Requires a majority of the replicas in each region. Valid for writes only.
     EachQuorum,
-    /// Every replica in every region.
+    /// Requires every replica in every region.
     All,
 }
 
 impl Consistency {
-    /// Returns the protobuf enum value, for use in a policy.
+    /// Returns this level's protobuf enum value, which the consistency fields of a namespace policy expect.
     #[must_use]
     pub fn number(self) -> i32 {
         self.to_wire().into()
@@ -33,10 +33,11 @@ impl Consistency {
     }
 }
 
-/// When a write reaches the disk of the node that responds.
+/// Whether a node syncs a write to its disk before or after it responds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Durability {
-    /// The write is fsynced within the node's sync interval (100 ms by default).
+    /// The node responds without waiting for the disk, and fsyncs the write in the background. The fsync
+    /// follows within the node's sync interval (100 ms by default).
     #[default]
     Buffered,
     /// The write is fsynced before the node responds.
@@ -44,7 +45,7 @@ pub enum Durability {
 }
 
 impl Durability {
-    /// Returns the protobuf enum value, for use in a policy.
+    /// Returns this setting's protobuf enum value, which the durability field of a namespace policy expects.
     #[must_use]
     pub fn number(self) -> i32 {
         self.to_wire().into()

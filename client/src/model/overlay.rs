@@ -1,4 +1,4 @@
-//! Overlays unsent changes on a session that was read, so that a web request sees its own writes.
+//! Applies unsaved changes to a local copy of a session, so that a web request sees its own writes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -82,7 +82,8 @@ impl Changes {
     }
 }
 
-/// Compares two values. JSON documents are compared regardless of key order and whitespace.
+/// Returns true if two attribute values are equal. JSON documents are compared regardless of key order and
+/// whitespace.
 fn is_equivalent(left: &Value, right: &Value) -> bool {
     let (Value::Json(left_text), Value::Json(right_text)) = (left, right) else { return left == right };
     let parsed = |text: &str| serde_json::from_str::<serde_json::Value>(text).ok();
@@ -91,8 +92,8 @@ fn is_equivalent(left: &Value, right: &Value) -> bool {
             && has_identical_numbers(left_text, right_text)
 }
 
-/// Returns true if the numbers in two JSON documents match digit for digit. `serde_json` rounds long numbers,
-/// so it cannot detect every difference.
+/// Returns true if the numbers in two JSON documents match digit for digit. Comparing parsed documents is not
+/// enough, because `serde_json` rounds long numbers.
 ///
 /// The documents must already compare equal in `serde_json`, whose nesting limit then bounds this recursion.
 fn has_identical_numbers(left: &str, right: &str) -> bool {

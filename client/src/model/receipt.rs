@@ -7,13 +7,13 @@ use sojourn_proto::session::v1;
 
 use super::CausalToken;
 
-/// Shows which regions have applied a revocation. It displays as, for example,
-/// `applied in eu, us; pending ap`.
+/// A report of which regions have applied a revocation. Its `Display` output looks like `applied in eu, us;
+/// pending ap`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Receipt {
-    /// The status of each region that stores the session, by region name.
+    /// The revocation's status in each region that stores the session, by region name.
     pub regions: BTreeMap<String, RegionReceipt>,
-    /// Identifies the revocation. Use it to request an up-to-date receipt.
+    /// A token that identifies the revocation. Use it to request an up-to-date receipt.
     pub token: CausalToken,
 }
 

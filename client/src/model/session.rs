@@ -17,22 +17,26 @@ pub struct Session {
     pub created_at_ms: u64,
     /// When the session expires regardless of activity, in milliseconds since the Unix epoch.
     pub absolute_deadline_ms: u64,
-    /// The idle timeout, in milliseconds.
+    /// How long the session stays valid after its last recorded activity, in milliseconds.
     pub idle_timeout_ms: u64,
-    /// The last recorded activity, in milliseconds since the Unix epoch.
+    /// The time of the session's last recorded activity, in milliseconds since the Unix epoch.
     pub last_seen_ms: u64,
-    /// When the session expires unless it is touched again, in milliseconds since the Unix epoch.
+    /// When the session expires unless it is touched (marked as in use) again, in milliseconds since the Unix
+    /// epoch.
     pub expires_at_ms: u64,
     /// When the session got its current ID, in milliseconds since the Unix epoch. 0 if the ID was never
     /// rotated.
     pub rotated_at_ms: u64,
-    /// The login, or `None` if nobody has logged in.
+    /// The session's login (its principal, roles and other authentication state), or `None` if nobody has
+    /// logged in.
     pub auth: Option<Auth>,
-    /// Attributes by name.
+    /// The session's attribute values, by name. Concurrent writes to an attribute are resolved by
+    /// last-writer-wins.
     pub attributes: BTreeMap<String, Value>,
-    /// Counters by name.
+    /// The session's counters, by name. Concurrent increments add up.
     pub counters: BTreeMap<String, i64>,
-    /// Sets by name.
+    /// The members of each of the session's sets, by set name. Members that are added concurrently are all
+    /// kept.
     pub sets: BTreeMap<String, BTreeSet<Bytes>>,
     /// The key that identifies the session in the change feed ([`WatchEvent::key`](crate::WatchEvent::key)).
     /// It cannot be used as a session ID.
@@ -68,7 +72,7 @@ impl Session {
         self.sets.get(set).is_some_and(|members| members.contains(member))
     }
 
-    /// Returns the principal's name, or `None` if nobody has logged in.
+    /// Returns the name of the logged-in user or machine, or `None` if nobody has logged in.
     #[must_use]
     pub fn principal(&self) -> Option<&str> {
         self.auth.as_ref().map(|auth| auth.principal.as_str()).filter(|name| !name.is_empty())
@@ -111,13 +115,13 @@ impl fmt::Debug for Session {
 /// The result of creating a session.
 #[derive(Clone, Debug)]
 pub struct Created {
-    /// The session ID. It cannot be retrieved later.
+    /// The new session's ID. Store it, because nodes keep only its hash and cannot return it later.
     pub id: SessionId,
-    /// The session as created.
+    /// The new session's initial state, including the timeouts in effect.
     pub session: Session,
-    /// Pass this token to a later request to see at least this write.
+    /// A causal token. A later request that passes it, in any region, sees at least this write.
     pub token: CausalToken,
-    /// The replica that created the session, as listed by [`Client::members`](crate::Client::members).
+    /// The ID of the node that created the session, as listed by [`Client::members`](crate::Client::members).
     pub replica_id: u32,
 }
 
@@ -126,51 +130,55 @@ pub struct Created {
 pub struct Read {
     /// The session's state.
     pub session: Session,
-    /// Pass this token to a later request to see at least this state.
+    /// A causal token. A later request that passes it, in any region, sees a state at least as new as this
+    /// one.
     pub token: CausalToken,
-    /// The replica that served the read, as listed by [`Client::members`](crate::Client::members).
+    /// The ID of the node that served the read, as listed by [`Client::members`](crate::Client::members).
     pub replica_id: u32,
-    /// True if the ID has been rotated and is accepted only until its grace period ends. The new ID was
-    /// returned to the caller that rotated it.
+    /// True if the read used an old session ID that a rotation has replaced. That ID is accepted only until
+    /// its grace period ends. The new ID was returned to the caller that requested the rotation.
     pub id_replaced: bool,
-    /// The replica's revocation lag for each region at the time of the response, in milliseconds. Each value
-    /// is an upper bound, and `None` means unknown. Empty unless requested.
+    /// How far the responding replica may be behind on each region's revocations, in milliseconds, by region
+    /// name. Each value is an upper bound, and `None` means unknown. The map is empty unless the read
+    /// requested it.
     pub revocations_staleness_ms: BTreeMap<String, Option<u64>>,
 }
 
 /// The result of rotating a session's ID.
 #[derive(Clone, Debug)]
 pub struct Rotated {
-    /// The new ID. It cannot be retrieved later.
+    /// The session's new ID. Store it, because no later read returns it.
     pub id: SessionId,
-    /// The updated session, if requested.
+    /// The session after the rotation. `None` unless the request used `return_session`.
     pub session: Option<Session>,
-    /// Pass this token to a later request to see at least this write. Without it, a region that has not yet
-    /// received the rotation still accepts the old ID.
+    /// A causal token. A later request that passes it, in any region, sees at least this rotation. Without
+    /// the token, a region that has not yet received the rotation still accepts the old ID.
     pub token: CausalToken,
-    /// The replica that applied the write, as listed by [`Client::members`](crate::Client::members).
+    /// The ID of the node that applied the rotation, as listed by
+    /// [`Client::members`](crate::Client::members).
     pub replica_id: u32,
 }
 
 /// The result of updating a session.
 #[derive(Clone, Debug)]
 pub struct Updated {
-    /// The updated session, if requested.
+    /// The session after the update. `None` unless the request used `return_session`.
     pub session: Option<Session>,
-    /// Pass this token to a later request to see at least this write.
+    /// A causal token. A later request that passes it, in any region, sees at least this write.
     pub token: CausalToken,
-    /// The replica that applied the write, as listed by [`Client::members`](crate::Client::members).
+    /// The ID of the node that applied the update, as listed by [`Client::members`](crate::Client::members).
     pub replica_id: u32,
 }
 
-/// The result of touching a session.
+/// The result of touching a session, which restarts its idle timeout.
 #[derive(Clone, Debug)]
 pub struct Touched {
-    /// When the session expires unless it is touched again, in milliseconds since the Unix epoch.
+    /// When the session expires unless its idle timeout is restarted again, in milliseconds since the Unix
+    /// epoch.
     pub expires_at_ms: u64,
-    /// Pass this token to a later request to see at least this write.
+    /// A causal token. A later request that passes it, in any region, sees at least this write.
     pub token: CausalToken,
-    /// The replica that applied the write, as listed by [`Client::members`](crate::Client::members).
+    /// The ID of the node that applied the write, as listed by [`Client::members`](crate::Client::members).
     pub replica_id: u32,
 }
 
@@ -178,23 +186,25 @@ pub struct Touched {
 #[derive(Clone, Debug)]
 pub struct Revoked {
     /// When the session was revoked, in milliseconds since the Unix epoch. If it was revoked more than once,
-    /// this is the earliest revocation.
+    /// this is the time of the earliest revocation.
     pub revoked_at_ms: u64,
-    /// The reason given by the earliest revocation.
+    /// The reason recorded for the revocation, such as `logout`. If the session was revoked more than once,
+    /// this is the earliest revocation's reason.
     pub reason: String,
-    /// Pass this token to a later request to see at least this revocation.
+    /// A causal token. A later request that passes it, in any region, sees this revocation.
     pub token: CausalToken,
-    /// The replica that applied the write, as listed by [`Client::members`](crate::Client::members).
+    /// The ID of the node that applied the revocation, as listed by
+    /// [`Client::members`](crate::Client::members).
     pub replica_id: u32,
-    /// Which regions have applied the revocation.
+    /// A report of the regions that have applied the revocation, and those in which it is still pending.
     pub receipt: Receipt,
 }
 
 /// The result of logging out a principal or a whole namespace.
 #[derive(Clone, Debug)]
 pub struct LoggedOut {
-    /// The replica that applied the write, as listed by [`Client::members`](crate::Client::members).
+    /// The ID of the node that applied the logout, as listed by [`Client::members`](crate::Client::members).
     pub replica_id: u32,
-    /// Which regions have applied the logout.
+    /// A report of the regions that have applied the logout, and those in which it is still pending.
     pub receipt: Receipt,
 }

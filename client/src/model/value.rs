@@ -55,7 +55,8 @@ impl Value {
         v1::Value { kind: Some(kind) }
     }
 
-    /// Converts a protobuf value. A kind that this version does not know becomes empty raw bytes.
+    /// Converts a protobuf attribute value. A value of a kind that this client does not know becomes empty
+    /// raw bytes.
     pub(crate) fn from_wire(value: v1::Value) -> Self {
         use v1::value::Kind;
         match value.kind {

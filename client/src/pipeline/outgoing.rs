@@ -17,16 +17,16 @@ pub(crate) struct OutgoingBatches {
     pipeline: Arc<Pipeline>,
     /// Signals that the node has accepted the stream. `None` once the signal has arrived.
     opened_rx: Option<oneshot::Receiver<()>>,
-    /// True if the queue was empty at the last poll, so the next poll is triggered by the first request of a
-    /// new batch.
+    /// True if the send queue was empty at the last poll. The next poll then yields once, so that more
+    /// requests can join the batch.
     is_idle: bool,
 }
 
 impl OutgoingBatches {
-    /// Creates the stream, and a sender for signaling that the node has accepted it.
+    /// Creates the stream of batches, and a sender that signals when the node has accepted the gRPC stream.
     ///
-    /// Nothing is sent before that signal. If the node then rejected the connection, any request already sent
-    /// would have an unknown outcome.
+    /// No request is sent before that signal. Otherwise, if the node rejected the stream, the client could
+    /// not tell whether the requests already sent had been executed.
     pub(crate) fn new(pipeline: Arc<Pipeline>) -> (Self, oneshot::Sender<()>) {
         let (opened_tx, opened_rx) = oneshot::channel();
         (Self { pipeline, opened_rx: Some(opened_rx), is_idle: false }, opened_tx)

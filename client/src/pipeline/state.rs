@@ -9,7 +9,7 @@ use tokio::sync::oneshot;
 use super::stream::{PipelineLimits, PipelineResult};
 use crate::error::Error;
 
-/// The mutable state of one pipeline stream.
+/// The mutable state of one multiplexed request stream: its requests in flight and its send queue.
 #[derive(Default)]
 pub(super) struct PipelineState {
     pub(super) slots: Vec<RequestSlot>,
@@ -18,13 +18,14 @@ pub(super) struct PipelineState {
     pub(super) queue_bytes: usize,
     pub(super) writer_waker: Option<Waker>,
     pub(super) close_error: Option<Error>,
-    /// The node's incarnation. `None` until the stream opens, or if the node does not report one.
+    /// The node's incarnation, a number that increases each time the node restarts. `None` until the stream
+    /// opens, or if the node does not report one.
     pub(super) incarnation: Option<u32>,
 }
 
-/// The state of one request in flight.
+/// A reusable slot that tracks one request in flight.
 ///
-/// A request ID combines the slot's index and generation. A late response therefore cannot reach another
+/// A request ID combines the slot's index and its reuse count. A late response therefore cannot reach another
 /// caller that has reused the slot.
 #[derive(Default)]
 pub(super) struct RequestSlot {
@@ -36,7 +37,8 @@ pub(super) struct RequestSlot {
 pub(super) struct QueuedRequest {
     pub(super) request: PipelineCall,
     pub(super) size_bytes: usize,
-    /// If set, the request may be sent only to this incarnation of the node.
+    /// If set, the request may be sent only while the node has this incarnation number, which changes when
+    /// the node restarts.
     pub(super) required_incarnation: Option<u32>,
 }
 
@@ -69,15 +71,16 @@ impl PipelineState {
         response_tx
     }
 
-    /// Returns true if a request is pinned to an incarnation other than the node's current one.
+    /// Returns true if `required_incarnation` differs from the node's current incarnation, which means that
+    /// the node has restarted. Returns false if either is `None`.
     pub(super) fn is_stale_incarnation(&self, required_incarnation: Option<u32>) -> bool {
         required_incarnation
             .zip(self.incarnation)
             .is_some_and(|(required, incarnation)| required != incarnation)
     }
 
-    /// Releases the queued requests that are pinned to an earlier incarnation of the node, and returns their
-    /// response senders.
+    /// Releases the slots of the queued requests that must not be sent because the node has restarted, and
+    /// returns their response senders.
     pub(super) fn take_stale_requests(&mut self) -> Vec<oneshot::Sender<PipelineResult>> {
         let stale =
             self.send_queue.iter().filter(|queued| self.is_stale_incarnation(queued.required_incarnation));
@@ -86,8 +89,8 @@ impl PipelineState {
         stale.into_iter().filter_map(|id| self.release_slot(id)).collect()
     }
 
-    /// Returns true if `bytes` more fit into the send queue. If the queue is full, first drops the requests
-    /// that were canceled.
+    /// Returns true if the send queue has space for a request of size `bytes`. If the queue is full, first
+    /// drops the requests that were canceled.
     pub(super) fn try_make_queue_space(&mut self, bytes: usize, bytes_max: usize) -> bool {
         if self.queue_bytes + bytes > bytes_max {
             let queue = std::mem::take(&mut self.send_queue);

@@ -1,4 +1,5 @@
-//! A pipeline stream, which many callers share without a separate task per request.
+//! A pipeline: one gRPC stream that carries the requests of many callers, without a separate task per
+//! request.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -17,7 +18,7 @@ use super::state::{PipelineState, QueuedRequest, RequestSlot};
 use crate::error::{Details, Error};
 use crate::trace;
 
-/// The size and concurrency limits of one pipeline stream.
+/// The size and concurrency limits of one multiplexed request stream.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PipelineLimits {
     /// The maximum number of requests in flight.
@@ -28,7 +29,8 @@ pub(crate) struct PipelineLimits {
     pub(crate) call_bytes_max: usize,
     /// The maximum number of requests in one message.
     pub(crate) batch_calls_max: usize,
-    /// The maximum size of one message, in bytes. A larger request is sent on its own.
+    /// The maximum total size of the requests in one message, in bytes. A larger request is sent in a message
+    /// of its own.
     pub(crate) batch_bytes_max: usize,
 }
 
@@ -43,8 +45,8 @@ pub(crate) enum PipelineError {
 
 pub(super) type PipelineResult = Result<Reply, PipelineError>;
 
-/// Multiplexes requests over one stream, and matches responses to their callers. It never holds a lock across
-/// an await.
+/// Multiplexes requests over one gRPC stream, and matches responses to their callers. No method holds a lock
+/// across an `await`.
 pub(crate) struct Pipeline {
     limits: PipelineLimits,
     in_flight_permits: Semaphore,
@@ -55,11 +57,8 @@ pub(crate) struct Pipeline {
 
 /// The next action for the task that writes to the stream.
 pub(super) enum WriterAction {
-    /// Send this batch of requests.
     Send(Vec<PipelineCall>),
-    /// Wait until a request is queued.
     Wait,
-    /// End the stream.
     End,
 }
 
@@ -77,8 +76,8 @@ impl Pipeline {
     /// Sends a request and waits for its response until `deadline`. `timeout_ms` is the timeout that the node
     /// applies. A request that times out or is dropped while still queued is never sent.
     ///
-    /// If `required_incarnation` is set, only that incarnation of the node receives the request. A restarted
-    /// node would not recognize a retried write, and would apply it again.
+    /// If `required_incarnation` is set, the request is not sent if the node has restarted since that
+    /// incarnation. A restarted node would not recognize a retried write, and would apply it again.
     pub(crate) async fn send_request(
         &self,
         call: Call,
@@ -107,8 +106,8 @@ impl Pipeline {
         self.in_flight_permits.is_closed()
     }
 
-    /// Records the incarnation that the node reported when it accepted the stream. Fails the queued requests
-    /// that are pinned to another incarnation.
+    /// Records the incarnation (a number that increases at each restart) that the node reported when it
+    /// accepted the stream. Fails the queued requests that require a different incarnation.
     pub(crate) fn set_incarnation(&self, incarnation: Option<u32>) {
         let mut state = self.state.lock();
         state.incarnation = incarnation;
@@ -120,13 +119,14 @@ impl Pipeline {
         }
     }
 
-    /// Returns the node's incarnation, if the stream is open and the node reported one.
+    /// Returns the node's incarnation, a number that increases each time the node restarts. Returns `None`
+    /// until the stream is open, or if the node did not report one.
     pub(crate) fn incarnation(&self) -> Option<u32> {
         self.state.lock().incarnation
     }
 
-    /// Returns the number of responses received so far. A rising count distinguishes a slow request from a
-    /// dead node.
+    /// Returns the number of responses received so far. If the count rises while a request is waiting, the
+    /// node is alive and only that request is slow.
     pub(crate) fn response_count(&self) -> u64 {
         self.response_count.load(Ordering::Relaxed)
     }
@@ -137,7 +137,7 @@ impl Pipeline {
     }
 
     /// Closes the pipeline after its stream broke, and fails all current and future requests. Requests that
-    /// were already sent have an unknown outcome.
+    /// were already sent fail with `OutcomeUnknown`, because the node may have executed them.
     pub(crate) fn abort(&self, error: Error) {
         self.fail_all_requests(error, PipelineError::OutcomeUnknown);
     }
@@ -187,8 +187,8 @@ impl Pipeline {
         }
     }
 
-    /// Returns the writer's next action. If the queue is empty, registers `waker` to be woken by the next
-    /// request.
+    /// Returns the next action for the task that writes to the stream. If the send queue is empty, registers
+    /// `waker` to be woken by the next request.
     pub(super) fn next_writer_action(&self, waker: &Waker) -> WriterAction {
         let mut state = self.state.lock();
         if state.close_error.is_some() {
@@ -253,8 +253,8 @@ struct CancelGuard<'p> {
 }
 
 impl CancelGuard<'_> {
-    /// Cancels the request, and returns true if it may already have been sent. Both happen under one lock, so
-    /// the request cannot be sent afterward.
+    /// Cancels the request, and returns true if it may already have been sent. The check and the cancellation
+    /// happen under one lock, so an unsent request cannot be sent afterward.
     fn cancel(mut self) -> bool {
         self.cancel_on_drop = false;
         let mut state = self.pipeline.state.lock();

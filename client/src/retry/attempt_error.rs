@@ -9,12 +9,12 @@ pub(crate) enum AttemptError {
     Final(Error),
     /// The node failed, and the request either had no effect or is safe to repeat.
     Retryable(Error),
-    /// The node failed, and a write may have been applied. The number is the incarnation of the node that
-    /// received the write, if known.
+    /// The node failed, and a write may have been applied. The second field is that node's incarnation (a
+    /// number that increases at each restart), if known.
     OutcomeUnknown(Error, Option<u32>),
 }
 
-/// How informative an error is for the caller, from least to most.
+/// Ranks the errors from a request's attempts by how informative they are for the caller, from least to most.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum ErrorPriority {
     /// No response arrived in time.
@@ -25,7 +25,7 @@ pub(super) enum ErrorPriority {
     RejectedWithReason,
     /// A write may have been applied. A later failure must not hide this from the caller.
     OutcomeUnknown,
-    /// The node gave a definitive response.
+    /// The node's response is definitive, so the request is not retried.
     Final,
 }
 
@@ -36,7 +36,7 @@ impl AttemptError {
     }
 
     /// Classifies an error from a write, and preserves the fact that the write may have been applied.
-    /// `incarnation` belongs to the node that received the write.
+    /// `incarnation` is the restart counter of the node that received the write.
     pub(crate) fn classify_write(error: Error, incarnation: Option<u32>) -> Self {
         if may_have_been_applied(&error) {
             Self::classify_unanswered_write(error, incarnation)
@@ -53,13 +53,15 @@ impl AttemptError {
         }
     }
 
-    /// Classifies an error from a configured endpoint. Only a rejection of the request or the client is
-    /// final. After any other error, the endpoint's host name may point to a server that is not a node.
+    /// Classifies an error from one of the configured endpoints. Only a rejection of the request or of the
+    /// client stops the retries. Any other error is retryable, because the endpoint's host name may have
+    /// resolved to a server that is not a node.
     pub(crate) fn classify_endpoint(error: Error) -> Self {
         if is_permanent_rejection(&error) { Self::Final(error) } else { Self::Retryable(error) }
     }
 
-    /// Returns the final error for a layout that has no node to send the request to.
+    /// Returns the non-retryable error for a request that cannot be sent, because the routing table has no
+    /// nodes.
     pub(crate) fn no_active_nodes() -> Self {
         Self::Final(Error::unavailable("the layout has no active nodes"))
     }
@@ -99,8 +101,8 @@ fn may_have_been_applied(error: &Error) -> bool {
     is_outcome_unknown(error) || matches!(error, Error::Unavailable(_)) && !has_reason(error)
 }
 
-/// Returns true if the request timed out, the node's disk failed, or the node itself reports the outcome as
-/// unknown.
+/// Returns true if the client cannot tell whether the request was applied: it timed out, the node's disk
+/// failed, or the node itself reports the outcome as unknown.
 fn is_outcome_unknown(error: &Error) -> bool {
     // These errors report how many replicas responded, so their outcome is known.
     if matches!(error, Error::Partial(_) | Error::ConsistencyNotReached(_)) {

@@ -15,8 +15,8 @@ pub(crate) struct RetryLimits<'c> {
     pub(crate) attempts_max: u32,
     /// The deadline for the whole request, or `None` if only the individual attempts have timeouts.
     pub(crate) deadline: Option<Instant>,
-    /// The backoff between attempts, or `None` if each node is tried only once. One node's failure is no
-    /// reason to delay a request to another.
+    /// The backoff between attempts. `None` if each attempt goes to a different node, because one node's
+    /// failure is no reason to delay a request to another.
     pub(crate) backoff: Option<Backoff<'c>>,
 }
 
@@ -51,7 +51,7 @@ impl<'c> Backoff<'c> {
         Self { base_ms, max_ms: max_ms.max(base_ms), environment }
     }
 
-    /// Returns the delay after the given failed attempt, counted from 1.
+    /// Returns the delay to wait after attempt number `attempt` has failed. Attempts are numbered from 1.
     pub(crate) fn delay_after(&self, attempt: u32) -> Duration {
         backoff::jittered_delay(attempt, self.base_ms, self.max_ms, self.environment.random_fraction())
     }

@@ -20,8 +20,8 @@ pub(crate) use limits::{Backoff, RetryLimits};
 
 use crate::error::Error;
 
-/// A request that can be attempted at one node after another. A closure that takes the attempt number also
-/// implements this trait.
+/// A request that can be retried, possibly at a different node each time. A closure that takes the attempt
+/// number also implements this trait.
 pub(crate) trait RetryableRequest {
     /// The result of a successful attempt.
     type Answer;
@@ -42,12 +42,13 @@ where
     }
 }
 
-/// Makes attempts until one succeeds, an error is final, or a limit is reached.
+/// Attempts `request` until it succeeds, fails with an error that is not retryable, or reaches one of
+/// `limits`.
 ///
 /// # Errors
-/// Returns a [`AttemptError::Final`] error immediately. Otherwise returns the most informative error, in this
-/// order: a write with an unknown outcome, a reason from a node, a connection failure, a timeout. On a tie,
-/// the latest error wins.
+/// Returns an [`AttemptError::NonRetryable`] error immediately. Otherwise returns the most informative error,
+/// in this order: a write that may have been applied, a rejection that a node explained, a connection
+/// failure, a timeout. On a tie, the latest error wins.
 pub(crate) async fn run_with_retries<A: RetryableRequest>(
     limits: RetryLimits<'_>,
     request: &mut A,
@@ -72,10 +73,11 @@ pub(crate) async fn run_with_retries<A: RetryableRequest>(
     }
 }
 
-/// Tries each of `nodes` once, in order and without backoff, until one succeeds or an error is final.
+/// Tries each of `nodes` once, in order and without backoff, until one succeeds or returns an error that is
+/// not retryable.
 ///
 /// # Errors
-/// Fails like [`ask_in_turn`]. Also fails if `nodes` is empty.
+/// Fails like [`run_with_retries`]. Also fails if `nodes` is empty.
 pub(crate) async fn try_each_node<Node, Asked, Answer>(
     nodes: Vec<Node>,
     deadline: Option<Instant>,

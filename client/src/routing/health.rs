@@ -17,30 +17,32 @@ pub(crate) struct NodeHealth {
 }
 
 impl NodeHealth {
-    /// Returns 0 if the node should get the request, and otherwise its number of consecutive failures.
+    /// Returns a penalty that steers requests away from a failing node: 0 if the node is eligible, and
+    /// otherwise its number of consecutive failures.
     ///
-    /// `can_retry_elsewhere` is true if the request can fail over when this node does not respond. Other
-    /// requests avoid the node for longer, so that they are not the first to test whether it has recovered.
+    /// `can_retry_elsewhere` is true if the request can fail over when this node does not respond. Requests
+    /// that cannot fail over avoid the node for longer, so that they are not the first to test whether it has
+    /// recovered.
     pub(crate) fn routing_penalty(&self, can_retry_elsewhere: bool, now: impl FnOnce() -> Duration) -> u32 {
         let is_eligible = if can_retry_elsewhere { self.is_usable(now) } else { self.is_stable(now) };
         if is_eligible { 0 } else { self.consecutive_failures.load(Ordering::Relaxed).max(1) }
     }
 
-    /// Returns true if the node is not in a cooldown. `now` is called only after a failure, which keeps the
-    /// common case cheap.
+    /// Returns true unless the client is avoiding the node after a recent failure. `now` is called only if
+    /// the node has failed, which keeps the common case cheap.
     pub(crate) fn is_usable(&self, now: impl FnOnce() -> Duration) -> bool {
         self.consecutive_failures.load(Ordering::Relaxed) == 0
             || self.cooldown_until_ms.load(Ordering::Relaxed) <= as_ms(now())
     }
 
-    /// Returns true if the node has no recorded failure, or if its cooldown ended at least `COOLDOWN_MAX_MS`
-    /// ago.
+    /// Returns true if the node has not failed since its last success, or if the cooldown after its last
+    /// failure ended at least `COOLDOWN_MAX_MS` ago.
     fn is_stable(&self, now: impl FnOnce() -> Duration) -> bool {
         self.consecutive_failures.load(Ordering::Relaxed) == 0
             || self.cooldown_until_ms.load(Ordering::Relaxed).saturating_add(COOLDOWN_MAX_MS) <= as_ms(now())
     }
 
-    /// Records a successful response, which ends any cooldown.
+    /// Records a successful response, after which the client no longer avoids the node.
     pub(crate) fn record_success(&self) {
         // Check before storing, so that successful requests do not contend on a shared cache line.
         if self.consecutive_failures.load(Ordering::Relaxed) != 0 {
@@ -48,8 +50,8 @@ impl NodeHealth {
         }
     }
 
-    /// Records a failure and starts or extends the cooldown. The cooldown lasts at least `retry_after_ms`,
-    /// the delay that the node requested.
+    /// Records a failure, and starts or extends the cooldown during which the client avoids the node. The
+    /// cooldown lasts at least `retry_after_ms`, the delay that the node requested.
     pub(crate) fn record_failure(&self, now: Duration, retry_after_ms: u32) {
         // One outage fails many concurrent requests. Count only the first of them, or the cooldown would jump
         // to its maximum.

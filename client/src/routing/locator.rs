@@ -1,20 +1,22 @@
-//! Computes a session's partition from its locator, a hash prefix that requires no secret key.
+//! Computes a session's partition from its locator: a 16-bit hash of the namespace and session ID. The hash
+//! uses no secret key, so clients can compute it.
 
 use std::sync::LazyLock;
 
 use blake3::hazmat::{ContextKey, HasherExt, hash_derive_key_context};
 
-/// Separates the original ID from the secret in a rotated session ID.
+/// The character that a rotation appends to a session's original ID, followed by a new secret: `<original
+/// ID>~<secret>`.
 const ROTATION_SEPARATOR: char = '~';
 
 const LOCATOR_CONTEXT: &str = "sojourn 2026-11 session locator v1";
 
-/// The BLAKE3 key derived from `LOCATOR_CONTEXT`. It is the same for all sessions, so it is computed only
-/// once.
+/// The BLAKE3 key for the hash that maps sessions to partitions. It is derived from `LOCATOR_HASH_CONTEXT`
+/// and is the same for all sessions, so it is computed only once.
 static LOCATOR_KEY: LazyLock<ContextKey> = LazyLock::new(|| hash_derive_key_context(LOCATOR_CONTEXT));
 
-/// Returns the original ID within a session ID. This part locates the session, and rotations do not change
-/// it.
+/// Returns the ID that the session was created with, by stripping any secret that a rotation appended. This
+/// part determines the session's partition, so a rotation never moves a session.
 pub(crate) fn original_id(id: &str) -> &str {
     id.split_once(ROTATION_SEPARATOR).map_or(id, |(first, _)| first)
 }

@@ -14,23 +14,25 @@ pub(crate) struct NodeIdentity {
     pub(crate) address: String,
 }
 
-/// The nodes in the layout, and the replicas of each partition. Nodes are identified by their index in
+/// The cluster's nodes, and which of them store each partition. Nodes are identified by their index in
 /// `nodes`.
 #[derive(Debug, Default)]
 pub(crate) struct RoutingTable {
     pub(crate) version: u64,
-    /// Orders layouts that have the same version. 0 if the node did not report an epoch.
+    /// The Raft log index that the partition layout reflects. Of two layouts with the same version, the one
+    /// with the higher index is newer. 0 if the node did not report it.
     pub(crate) epoch: u64,
     pub(crate) nodes: Vec<NodeIdentity>,
     partition_count: u32,
-    /// For each partition, the indexes of its replicas in all regions, in order of preference.
+    /// For each partition, the indexes of the nodes in all regions that store it. Within each region, the
+    /// most preferred node comes first.
     replicas: Vec<Box<[usize]>>,
     local_region_nodes: Vec<usize>,
     remote_region_nodes: Vec<usize>,
 }
 
 impl RoutingTable {
-    /// Builds the routing table from a layout, for a client in `region`.
+    /// Builds the routing table from the cluster's partition layout, for a client in `region`.
     pub(crate) fn new(layout: &Layout, region: &str) -> Self {
         let nodes: Vec<NodeIdentity> = layout
             .nodes
@@ -56,7 +58,7 @@ impl RoutingTable {
         Self { version, epoch, nodes, partition_count, replicas, local_region_nodes, remote_region_nodes }
     }
 
-    /// Returns a node's index, or `None` if the node is not in the layout.
+    /// Returns a node's index in `nodes`, or `None` if the table does not contain the node.
     pub(crate) fn index_of(&self, node: &NodeIdentity) -> Option<usize> {
         self.nodes.iter().position(|known| known == node)
     }
@@ -85,12 +87,12 @@ impl RoutingTable {
         local_replicas.chain(local_others).chain(remote_replicas).chain(remote_others)
     }
 
-    /// Returns the number of session partitions.
+    /// Returns the number of partitions that store sessions.
     pub(crate) fn partition_count(&self) -> u32 {
         self.partition_count
     }
 
-    /// Returns the partition that `target` maps to, or `None` for [`Place::AnyNode`].
+    /// Returns the partition that `target` maps to, or `None` for [`RouteTarget::AnyNode`].
     pub(crate) fn partition_of(&self, target: RouteTarget) -> Option<u32> {
         match target {
             RouteTarget::AnyNode => None,
@@ -100,7 +102,7 @@ impl RoutingTable {
         }
     }
 
-    /// Returns the replicas of a partition, starting with those in the client's region.
+    /// Returns the indexes of the nodes that store a partition, starting with those in the client's region.
     pub(crate) fn partition_replicas(&self, partition: u32) -> impl Iterator<Item = usize> + '_ {
         let entry = usize::try_from(partition).ok().and_then(|partition| self.replicas.get(partition));
         let replicas = entry.map_or(&[][..], AsRef::as_ref);
@@ -112,9 +114,10 @@ impl RoutingTable {
             .chain(replicas.iter().copied().filter(move |index| !is_local(index)))
     }
 
-    /// Returns the node to try next, which is the most preferred node that is healthy and not in `tried`.
+    /// Returns the index of the node to try next: the most preferred node that is not in `tried` and whose
+    /// `penalty` is 0.
     ///
-    /// If no untried node is healthy, returns the one with the fewest `failures`. If all nodes have been
+    /// If there is no such node, returns the untried node with the lowest `penalty`. If all nodes have been
     /// tried, returns the most preferred one again.
     pub(crate) fn choose_node(
         &self,

@@ -61,8 +61,8 @@ impl Client {
     }
 
     /// Like [`Client::access_token`], but binds the token to the key in a `DPoP` proof (RFC 9449), so that
-    /// only the holder of that key can use it. `proof` comes with the request for the token, so it does not
-    /// refer to a token yet.
+    /// only the holder of that key can use it. `proof` is the proof that accompanied the HTTP request for the
+    /// token, so it needs no access token hash (`ath`).
     ///
     /// # Errors
     /// Returns [`Error::InvalidArgument`] if the proof is invalid. Otherwise fails like
@@ -124,8 +124,8 @@ impl Client {
     }
 
     /// Issues an access token, extends the session's idle timeout and rotates the session ID, which serves as
-    /// the refresh token. The old ID becomes invalid immediately. Reusing it revokes the session in every
-    /// region.
+    /// the refresh token. Returns the access token and the new ID. The old ID becomes invalid immediately,
+    /// and reusing it revokes the session in every region.
     ///
     /// # Errors
     /// Returns [`Error::Rotated`] if the ID was already replaced. Otherwise fails like

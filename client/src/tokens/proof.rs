@@ -15,8 +15,8 @@ use super::sha256_base64url;
 
 /// The maximum difference between a proof's creation time and the current time, in seconds.
 const CLOCK_SKEW_S_MAX: u64 = 60;
-/// The maximum number of proofs remembered for replay detection. This is enough for 8,700 requests per
-/// second.
+/// The maximum number of `DPoP` proofs remembered for replay detection. A proof is remembered for up to 120
+/// seconds, so this is enough for 8,700 requests per second.
 const REPLAY_CACHE_ENTRIES_MAX: usize = 1 << 20;
 /// The accepted signature algorithms. All are asymmetric, because a shared secret would let the verifier
 /// forge proofs.
@@ -35,7 +35,7 @@ const ALGORITHMS: [(&str, Algorithm); 6] = [
 pub struct KeyProof<'a> {
     /// The value of the `DPoP` header. Reject requests that have more than one such header.
     pub header: &'a str,
-    /// The HTTP method, such as `GET`.
+    /// The method of the HTTP request that carried the proof, such as `GET`.
     pub method: &'a str,
     /// The URL as the sender used it, including scheme and host. Behind a proxy, this differs from the URL
     /// that your process sees.
@@ -65,7 +65,7 @@ struct ProofClaims {
     ath: String,
 }
 
-/// The facts established by a valid `DPoP` proof.
+/// The sender's key and the replay detection data from a `DPoP` proof that passed verification.
 pub(super) struct VerifiedProof {
     /// The thumbprint of the sender's public key (RFC 7638).
     pub(super) thumbprint: String,
@@ -117,10 +117,12 @@ impl KeyProof<'_> {
     }
 }
 
-/// The proofs that were already used and may not have expired yet.
+/// Remembers the `DPoP` proofs that were already used, until they expire, so that a replayed proof can be
+/// rejected.
 #[derive(Default)]
 pub(super) struct ReplayCache {
-    /// Each proof's creation time in seconds since the Unix epoch, by replay ID.
+    /// The creation time of each used proof, in seconds since the Unix epoch. The key is the proof's
+    /// `replay_id`.
     proofs: HashMap<[u8; 32], u64>,
     /// The cache size that triggers the next removal of expired proofs. It is twice the size after the last
     /// removal, which keeps the amortized cost constant.
@@ -128,8 +130,8 @@ pub(super) struct ReplayCache {
 }
 
 impl ReplayCache {
-    /// Records a proof, and returns true if this is its first use. Also returns false if the cache is full,
-    /// because a replay could then go undetected.
+    /// Records a proof, and returns true if this is its first use. Returns false for a replay. Also returns
+    /// false if the cache is full, because a later replay could then go undetected.
     pub(super) fn record_first_use(&mut self, proof: &VerifiedProof, now_s: u64) -> bool {
         if self.proofs.len() >= self.prune_threshold {
             self.proofs.retain(|_, iat| iat.saturating_add(CLOCK_SKEW_S_MAX) >= now_s);

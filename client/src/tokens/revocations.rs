@@ -11,18 +11,20 @@ const REVOCATION_RETENTION_MS: u64 = 2 * 3_600_000;
 /// Recent revocations and logouts. All times are in milliseconds since the Unix epoch.
 #[derive(Default)]
 pub(super) struct RevocationList {
-    /// Revocation times by `sid` claim.
+    /// The time at which each session was revoked, keyed by the session's `sid` claim.
     revoked_sessions: HashMap<String, u64>,
-    /// Global logouts by principal. Each has its time, and the `sid` of the exempted session, if any.
+    /// The logouts that revoked all of a principal's sessions, by principal. Each value is the time of the
+    /// logout, and the `sid` claim of the session that it exempted, if any.
     global_logouts: HashMap<String, (u64, Option<String>)>,
     namespace_logout_at_ms: Option<u64>,
-    /// The time since which this list is complete: the start of the change feed, or its latest gap.
+    /// The time since which this list has every revocation: the start of the change feed subscription, or the
+    /// last time that the feed missed events.
     pub(super) complete_since_ms: u64,
-    /// The sessions that a node has confirmed as live since `complete_since_ms`.
+    /// The `sid` claims of the sessions that a node has confirmed as live since `complete_since_ms`.
     confirmed_sessions: HashSet<String>,
 }
 
-/// Formats a session key as it appears in a token's `sid` claim.
+/// Formats a session's change feed key as it appears in a token's `sid` claim, in hexadecimal.
 fn format_sid(key: [u8; 16]) -> String {
     format!("{:032x}", u128::from_be_bytes(key))
 }
@@ -43,8 +45,8 @@ impl RevocationList {
             }
             (WatchKind::LoggedOut { .. }, None) => self.namespace_logout_at_ms = Some(at_ms),
             (WatchKind::Missed { .. }, _) => {
-                // Always advance the time, so that `confirm` discards any response that was requested before
-                // this gap.
+                // Always advance the time, so that `mark_session_live` discards any response that was
+                // requested before this gap.
                 self.complete_since_ms = now_ms.max(self.complete_since_ms + 1);
                 self.confirmed_sessions.clear();
             }
@@ -52,8 +54,9 @@ impl RevocationList {
         }
     }
 
-    /// Records that a node confirmed a session as live. `complete_since_ms` is the value of that field when
-    /// the request was sent. If the feed has had a gap since then, the confirmation is ignored.
+    /// Records that a node confirmed a session as live. Pass the value that `self.complete_since_ms` had when
+    /// the request was sent. If the change feed has missed events since then, the confirmation is ignored,
+    /// because one of them may be a revocation.
     pub(super) fn confirm(&mut self, sid: String, complete_since_ms: u64) {
         if complete_since_ms == self.complete_since_ms {
             self.confirmed_sessions.insert(sid);
@@ -81,7 +84,8 @@ impl RevocationList {
         self.global_logouts.retain(|_, (at_ms, _)| is_recent(*at_ms));
     }
 
-    /// Returns true if a revocation or logout covers the token.
+    /// Returns true if the token's session was revoked, directly or by a logout of its principal or
+    /// namespace.
     ///
     /// A region that had not yet received a logout may have issued the token afterward, so the login time is
     /// checked too. A login in the same second as a logout counts as earlier than the logout.

@@ -28,26 +28,27 @@ const RESUBSCRIBE_DELAY: Duration = Duration::from_secs(1);
 #[derive(Clone, Debug, Deserialize, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Claims {
-    /// The principal.
+    /// The subject: the user or machine that is logged in to the session.
     pub sub: String,
-    /// When the token expires.
+    /// When the token expires, in seconds since the Unix epoch.
     pub exp: u64,
-    /// When the token was issued.
+    /// When the token was issued, in seconds since the Unix epoch.
     pub iat: u64,
-    /// The session's change feed key, in hexadecimal. It cannot be used as a session ID.
+    /// The hash that identifies the session in change feed events, in hexadecimal. It cannot be used as a
+    /// session ID.
     pub sid: String,
     /// The session's namespace.
     pub namespace: String,
-    /// The assurance level of the login.
+    /// The login's assurance level, which says how strongly the user authenticated.
     pub acr: String,
-    /// When the principal logged in.
+    /// When the user logged in, in seconds since the Unix epoch.
     pub auth_time: u64,
     /// The principal's roles.
     #[serde(default)]
     pub roles: Vec<String>,
-    /// The token's sender binding, if any. `jkt` is the thumbprint of a key, which
-    /// [`TokenVerifier::verify_with_proof`] checks. `x5t#S256` is the thumbprint of a certificate, which
-    /// [`TokenVerifier::verify_with_certificate`] checks.
+    /// The key or certificate that the token is bound to. Empty for a plain bearer token. `jkt` is the
+    /// thumbprint of a key, which [`TokenVerifier::verify_with_proof`] checks. `x5t#S256` is the thumbprint
+    /// of a certificate, which [`TokenVerifier::verify_with_certificate`] checks.
     #[serde(default)]
     pub cnf: HashMap<String, String>,
 }
@@ -69,8 +70,8 @@ pub enum TokenRefused {
     /// a proof.
     #[error("the token's proof of possession is missing or invalid")]
     Unproven,
-    /// The token was issued before the verifier started or before a gap in the change feed, so the verifier
-    /// may have missed its revocation. Call [`TokenVerifier::confirm`] to check with a node.
+    /// The token was issued before the verifier started or before the change feed missed events, so the
+    /// verifier may not know about its revocation. Call [`TokenVerifier::confirm`] to check with a node.
     #[error("the token predates the verifier's revocation history and must be confirmed")]
     Unconfirmed,
 }
@@ -111,11 +112,12 @@ struct VerifierState {
 type VerificationKeys = HashMap<String, (Algorithm, DecodingKey)>;
 
 impl Client {
-    /// Creates a verifier for the namespace's tokens that are issued for `audience`. Startup waits up to one
-    /// second, because token timestamps have a resolution of one second.
+    /// Creates a verifier for the namespace's tokens that are issued for `audience`. This method waits up to
+    /// one second, because token timestamps are whole seconds. Tokens issued after the wait are then known to
+    /// be newer than the verifier.
     ///
     /// # Errors
-    /// Fails if no node responds in time, or if this client has no grant to watch the namespace.
+    /// Fails if no node responds in time, or if this client lacks permission to watch the namespace.
     pub async fn token_verifier(&self, namespace: &str, audience: &str) -> Result<TokenVerifier, Error> {
         let watch = self.watch(namespace).revocations_only().await?;
         // Subscribe first, so that the feed covers every revocation after the time in this response.
@@ -182,12 +184,12 @@ impl TokenVerifier {
         Some(self.verify_unrevoked(token)?).filter(is_bound_to_certificate).ok_or(TokenRefused::Unproven)
     }
 
-    /// Checks with a node if the token would be rejected as [`TokenRefused::Unconfirmed`]. If its session is
-    /// live, the token passes verification from then on. For any other token, this method returns without a
-    /// network request.
+    /// Asks a node whether a token's session is live, but only if verification would reject the token as
+    /// [`TokenRefused::Unconfirmed`]. If the session is live, the token passes verification from then on. For
+    /// any other token, this method returns without a network request.
     ///
     /// # Errors
-    /// Fails if no node responds in time, or if this client has no grant to read the namespace.
+    /// Fails if no node responds in time, or if this client lacks permission to read the namespace.
     pub async fn confirm(&self, token: &str) -> Result<(), Error> {
         let VerifierState { client, namespace, revocations, .. } = &*self.state;
         // Read this before sending the request, so that a feed gap during the request invalidates the

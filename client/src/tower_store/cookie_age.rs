@@ -55,7 +55,8 @@ impl<S, L: Layer<Inside<S>>> Layer<S> for CookieAge<L> {
     }
 }
 
-/// The service that [`CookieAge`] wraps around the session middleware.
+/// The outer service that [`CookieAge`] wraps around the session middleware. It provides the task-local slot
+/// through which the store finds the request's session.
 #[derive(Clone, Debug)]
 pub struct Outside<S>(S);
 
@@ -73,7 +74,8 @@ impl<B, S: Service<Request<B>>> Service<Request<B>> for Outside<S> {
     }
 }
 
-/// The service that [`CookieAge`] inserts between the session middleware and the application.
+/// The inner service that [`CookieAge`] inserts between the session middleware and the application. It puts
+/// the request's session into a task-local slot, so that the store can shorten its expiry.
 #[derive(Clone, Debug)]
 pub struct Inside<S>(S);
 

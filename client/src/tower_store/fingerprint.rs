@@ -1,4 +1,5 @@
-//! Detects which session keys a request has changed, by comparing hashes of their values.
+//! Detects which entries of a `tower-sessions` record a request has changed, by comparing hashes of their
+//! values.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +10,8 @@ use super::record::{BASELINE_KEY, RecordData};
 use crate::error::Error;
 use crate::model::{Changes, Value};
 
-/// The session as a request last loaded or saved it, with a hash instead of each value.
+/// A snapshot of a session as a request last loaded or saved it, with each value replaced by its hash. A save
+/// compares against it to find what changed.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct SessionFingerprint {
     value_hashes: BTreeMap<String, Hash>,
@@ -27,7 +29,7 @@ impl SessionFingerprint {
         Self { value_hashes, idle_timeout_ms }
     }
 
-    /// Returns the number of session keys.
+    /// Returns the number of values in the fingerprint.
     pub(super) fn len(&self) -> usize {
         self.value_hashes.len()
     }
@@ -35,7 +37,7 @@ impl SessionFingerprint {
     /// Returns the changes that turn the fingerprinted session into `data`.
     ///
     /// # Errors
-    /// Fails if the application uses the reserved session key.
+    /// Fails if `data` contains the reserved key `BASELINE_KEY`.
     pub(super) fn changes_to(&self, data: &RecordData) -> Result<Changes, Error> {
         let mut changes = Changes::new();
         for name in self.value_hashes.keys().filter(|name| !data.contains_key(*name)) {

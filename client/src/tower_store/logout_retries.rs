@@ -18,14 +18,14 @@ use crate::model::SessionId;
 use crate::retry::is_permanent_rejection;
 use crate::runtime;
 
-/// The maximum number of logouts that are retried concurrently. This limits the retries to 205 requests per
-/// second.
+/// The maximum number of logouts that are retried concurrently. With one retry per logout every 5 seconds,
+/// this limits the retries to 205 requests per second.
 const PENDING_LOGOUTS_MAX: usize = 1_024;
 
 /// The delay before each retry of a logout.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The maximum number of retries per logout, which covers ten minutes.
+/// The maximum number of retries per logout. With one retry every 5 seconds, they last ten minutes.
 const ATTEMPTS_MAX: usize = 120;
 
 /// Runs a bounded number of background logout retries. All clones of a store share the limit.

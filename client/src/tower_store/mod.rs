@@ -90,8 +90,8 @@ impl SojournStore {
 
     /// Sets the maximum lifetime of a session regardless of activity, in milliseconds. If a session is
     /// created with a longer expiry, that expiry is used instead. The namespace's policy provides the default
-    /// and the upper limit. A few bytes per session are stored until this deadline, even if the session ends
-    /// earlier.
+    /// and the upper limit. Nodes store a few bytes per session until this lifetime has passed, even if the
+    /// session ends earlier.
     #[must_use]
     pub fn absolute_timeout_ms(mut self, timeout_ms: u64) -> Self {
         self.absolute_timeout_ms = Some(timeout_ms);
@@ -226,8 +226,9 @@ fn to_session_id(id: &Id) -> SessionId {
     SessionId::from(id.to_string())
 }
 
-/// Returns the time until `expiry` in milliseconds, rounded up to whole seconds and at least one second. The
-/// rounding makes an unchanged expiry duration compare equal on the next save.
+/// Returns the time until `expiry` in milliseconds, rounded up to whole seconds and at least one second.
+/// Without the rounding, the time spent handling a request would make an unchanged idle timeout look changed
+/// at the next save.
 fn remaining_ms(expiry: OffsetDateTime) -> u64 {
     let remaining_ms = (expiry - OffsetDateTime::now_utc()).whole_milliseconds();
     u64::try_from(remaining_ms).unwrap_or_default().div_ceil(1_000).max(1).saturating_mul(1_000)

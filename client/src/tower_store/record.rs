@@ -1,5 +1,5 @@
-//! Converts between `tower-sessions` records and Sojourn sessions. Each record carries a baseline of what was
-//! loaded, so that a save can detect what the request changed.
+//! Converts between `tower-sessions` records and Sojourn sessions. Each record carries a copy of the content
+//! that was loaded (its baseline), so that a save can detect what the request changed.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -11,7 +11,8 @@ use super::fingerprint::SessionFingerprint;
 use crate::error::Error;
 use crate::model::{Changes, Session, Value, json};
 
-/// The reserved key in a record's data that contains the baseline. It is never written to a node.
+/// The reserved key under which a record's data carries a copy of the session as it was loaded (the
+/// baseline). This entry is never written to a node.
 pub(super) const BASELINE_KEY: &str = "sojourn.loaded";
 const DATA_FIELD: &str = "data";
 const ORIGINALS_FIELD: &str = "originals";
@@ -19,7 +20,8 @@ const IDLE_TIMEOUT_FIELD: &str = "idle_timeout_ms";
 
 pub(super) type RecordData = HashMap<String, Json>;
 
-/// The session's content at the time a request loaded it.
+/// The session's content at the time a request loaded it. A save compares against this content to find what
+/// the request changed.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Baseline {
     pub(super) data: BTreeMap<String, Json>,
@@ -30,8 +32,8 @@ pub(super) struct Baseline {
 }
 
 impl Baseline {
-    /// Creates a baseline from a session. Attributes with raw bytes or the reserved name belong to another
-    /// application, so they are hidden.
+    /// Creates a baseline from a session's attributes. Omits attributes that contain raw bytes or are named
+    /// `BASELINE_KEY`, because another application wrote them.
     pub(super) fn from_session(session: &Session) -> Self {
         let mut baseline = Self { idle_timeout_ms: session.idle_timeout_ms, ..Self::default() };
         for (name, value) in session.attributes.iter().filter(|(name, _)| *name != BASELINE_KEY) {
@@ -48,8 +50,8 @@ impl Baseline {
         baseline
     }
 
-    /// Returns the baseline for a session that was just created from `data`. `loaded` is the baseline under
-    /// the previous session ID, if there was one.
+    /// Returns the baseline for a session that was just created from `data`. If the record had another
+    /// session ID before, `loaded` is the baseline that was loaded under that ID.
     pub(super) fn after_create(loaded: &Self, data: &RecordData, idle_timeout_ms: u64) -> Self {
         let original_encodings =
             loaded.unchanged_originals(data).map(|(name, _, original)| (name.clone(), original.clone()));
@@ -58,8 +60,8 @@ impl Baseline {
         Self { data, original_encodings, idle_timeout_ms }
     }
 
-    /// Returns the attributes that have an original encoding and are unchanged in `data`. Each item is (name,
-    /// parsed value, original encoding).
+    /// Returns the attributes that `data` leaves unchanged and that would not survive a round trip through
+    /// `serde_json`. Each item is (name, parsed value, original encoding).
     fn unchanged_originals(
         &self,
         data: &RecordData,
@@ -70,10 +72,10 @@ impl Baseline {
         })
     }
 
-    /// Stores this baseline in a record's data, under the reserved key.
+    /// Stores this baseline in a record's data, under `BASELINE_KEY`.
     ///
     /// # Errors
-    /// Fails if the application uses the reserved key itself.
+    /// Fails if the application has stored a value of its own under that key.
     pub(super) fn embed_in(&self, data: &mut RecordData) -> Result<(), Error> {
         if data.contains_key(BASELINE_KEY) {
             return Err(Error::protocol(format!("the session key {BASELINE_KEY:?} is reserved")));
@@ -88,8 +90,8 @@ impl Baseline {
     }
 }
 
-/// Removes the baseline from a record's data and returns it. Returns `None` if it is missing, for example
-/// because the application cleared the record.
+/// Removes the embedded copy of the loaded session (the baseline) from a record's data, and returns it.
+/// Returns `None` if it is missing, for example because the application cleared the record.
 pub(super) fn take_baseline(data: &mut RecordData) -> Option<Baseline> {
     let Json::Object(mut baseline) = data.remove(BASELINE_KEY)? else { return None };
     let idle_timeout_ms = baseline.get(IDLE_TIMEOUT_FIELD).and_then(Json::as_u64).unwrap_or_default();
@@ -98,11 +100,12 @@ pub(super) fn take_baseline(data: &mut RecordData) -> Option<Baseline> {
     Some(Baseline { data: data.into_iter().collect(), original_encodings, idle_timeout_ms })
 }
 
-/// Returns the changes that write all of `data` to a new session. Values that were loaded under another ID
-/// and are unchanged keep their original encoding, even if `serde_json` could not parse them exactly.
+/// Returns the changes that write all of `data` to a new session. Values that were loaded under a previous
+/// session ID and are unchanged keep their original encoding, even if `serde_json` could not parse them
+/// exactly.
 ///
 /// # Errors
-/// Fails if the application uses the reserved key.
+/// Fails if `data` contains the reserved key `BASELINE_KEY`.
 pub(super) fn initial_changes(loaded: &Baseline, data: &RecordData) -> Result<Changes, Error> {
     let mut changes = SessionFingerprint::default().changes_to(data)?;
     for (name, parsed, original) in loaded.unchanged_originals(data) {
@@ -112,10 +115,11 @@ pub(super) fn initial_changes(loaded: &Baseline, data: &RecordData) -> Result<Ch
     Ok(changes)
 }
 
-/// Converts a live session to a `tower-sessions` record with an embedded baseline.
+/// Converts a live session to a `tower-sessions` record. The record embeds a copy of the loaded content, so
+/// that a save can detect changes.
 ///
 /// # Errors
-/// Fails only if the data contains the reserved key, which `Baseline::from_session` rules out.
+/// Fails only if the data contains `BASELINE_KEY`, which `SessionBaseline::from_session` rules out.
 pub(super) fn record_from_session(id: Id, session: &Session) -> Result<Record, Error> {
     let baseline = Baseline::from_session(session);
     let mut data: RecordData =

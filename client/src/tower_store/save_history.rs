@@ -1,4 +1,4 @@
-//! Remembers what each request in flight saved last.
+//! Remembers the last saved state of each `tower-sessions` record whose request is still in flight.
 //!
 //! A request may save its record several times, and each save must write only what changed since the previous
 //! one. `tower-sessions` passes the record to `save` by shared reference, so the saved state cannot be stored
@@ -18,32 +18,36 @@ use tower_sessions::session::Record;
 
 use super::fingerprint::SessionFingerprint;
 
-/// The number of session key names after which a new generation of entries starts. Two generations are kept,
-/// which take about 20 MB in total.
+/// The number of attribute names that one generation of the save history may contain before a new generation
+/// replaces it. The history keeps two generations, which take about 20 MB in total.
 const NAMES_PER_GENERATION_MAX: usize = 65_536;
 
 /// A bounded cache of the state that each `tower-sessions` record had at its last save.
 #[derive(Default)]
 pub(super) struct SaveHistory(Mutex<SaveGenerations>);
 
-/// Two generations of save entries, keyed by the record's memory address.
+/// The last saved state of each record, keyed by the record's memory address. Entries are split into a
+/// current and a previous generation, so that old entries can be dropped in bulk.
 #[derive(Default)]
 struct SaveGenerations {
     current: HashMap<usize, SaveEntry>,
-    /// The previous generation, which is dropped when `current` fills up again.
+    /// The entries of the previous generation, which are dropped when `current_generation` fills up again.
     previous: HashMap<usize, SaveEntry>,
-    /// The size of `current`: the number of session key names, plus one for each entry.
+    /// The size of `current_generation`: the number of attribute names in its entries, plus one for each
+    /// entry.
     current_name_count: usize,
 }
 
 struct SaveEntry {
-    /// Identifies the record, in case another record reuses its address.
+    /// A value derived from the random seed of the record's hash map. It distinguishes the record from a
+    /// later one at the same memory address.
     hasher_seed: u64,
     fingerprint: Arc<SessionFingerprint>,
 }
 
 impl SaveHistory {
-    /// Returns the fingerprint from the record's last save, if it has been saved before.
+    /// Returns the value hashes from the record's last save, or `None` if no save of the record is
+    /// remembered.
     pub(super) fn last_saved(&self, record: &Record) -> Option<Arc<SessionFingerprint>> {
         let generations = self.0.lock();
         let place = record_address(record);
@@ -54,7 +58,7 @@ impl SaveHistory {
         entries.find(|entry| entry.hasher_seed == seed).map(|entry| Arc::clone(&entry.fingerprint))
     }
 
-    /// Remembers the fingerprint of a record that was just saved.
+    /// Remembers the value hashes of a record that was just saved, for comparison at its next save.
     pub(super) fn record_save(&self, record: &Record, fingerprint: SessionFingerprint) {
         let mut generations = self.0.lock();
         generations.current_name_count += 1 + fingerprint.len();
@@ -67,8 +71,8 @@ impl SaveHistory {
         }
     }
 
-    /// Removes a record's entry. Used when a session is created, after which the record's own baseline is up
-    /// to date.
+    /// Forgets a record's last save. Called when a session is created from the record, because the copy of
+    /// the session that is embedded in the record is then up to date.
     pub(super) fn remove(&self, record: &Record) {
         self.0.lock().remove(record_address(record));
     }

@@ -62,8 +62,8 @@ impl Dialer {
         Ok(())
     }
 
-    /// Returns a channel that connects on first use and reconnects after a failure. If `node` is set, the
-    /// server's certificate must have that region and name.
+    /// Returns a channel that connects on first use and reconnects after a failure. If `region_and_name` is
+    /// set, the server's certificate must name that node.
     pub(crate) fn channel(&self, address: &str, region_and_name: Option<(String, String)>) -> Channel {
         let target = self.address_overrides.get(address).map_or(address, String::as_str).to_owned();
         let expected = ExpectedIdentity { cluster_id: self.cluster_id.clone(), region_and_name };

@@ -12,7 +12,7 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin + 'static> Connection for T {}
 
 /// Opens connections to nodes. The client adds TLS on top.
 pub trait Connector: Send + Sync + 'static {
-    /// Connects to `host:port`.
+    /// Opens a connection to `authority`, which has the form `host:port`.
     fn connect<'a>(&'a self, authority: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Connection>>>;
 }
 

@@ -9,7 +9,7 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 pub(crate) struct ExpectedIdentity {
     /// The cluster that the node must belong to.
     pub(crate) cluster_id: String,
-    /// The node's region and name from the layout, or `None` to accept any node in the cluster.
+    /// The region and name that the node must have, or `None` to accept any node in the cluster.
     pub(crate) region_and_name: Option<(String, String)>,
 }
 

@@ -74,8 +74,8 @@ fn invalid_field(field: &'static str, problem: impl ToString) -> ConfigError {
     ConfigError::Invalid { field, problem: problem.to_string() }
 }
 
-/// Verifies a node's certificate chain, and checks its URI instead of a host name. Both checks run during the
-/// handshake, before the client sends any request.
+/// Verifies a node's certificate chain, and checks the identity URI in the certificate instead of a host
+/// name. Both checks run during the handshake, before the client sends any request.
 #[derive(Debug)]
 struct NodeVerifier {
     roots: RootCertStore,

@@ -8,7 +8,8 @@ use super::Watch;
 use super::node_stream::open_node_stream;
 
 impl Watch {
-    /// Opens one stream per node for all partitions that have no stream, using the current layout.
+    /// Assigns each partition that has no stream to one of its replicas, and opens one stream to each chosen
+    /// node.
     pub(super) fn open_missing_streams(&mut self) {
         let mut by_node: BTreeMap<usize, Vec<u32>> = BTreeMap::new();
         for partition in &self.unassigned_partitions {
@@ -31,10 +32,12 @@ impl Watch {
         }
     }
 
-    /// Returns the partition whose replicas should serve the feed for `partition`.
+    /// Returns the partition whose replicas should serve the feed for `partition`. That is normally
+    /// `partition` itself.
     ///
-    /// When watching a single session, a replica of that session also serves the global partition. Such a
-    /// node knows the session's principal, so it can report logouts that affect the session.
+    /// When watching a single session, a replica of that session also serves the global partition, which
+    /// carries logouts by principal. Such a node knows the session's principal, so it can report the logouts
+    /// that affect the session.
     fn routing_partition(&self, partition: u32) -> u32 {
         if self.request.session_id.is_empty() {
             return partition;

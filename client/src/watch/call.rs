@@ -31,20 +31,21 @@ impl<'c> WatchCall<'c> {
         Self { client, request, cursor: WatchCursor::default(), timeout_ms }
     }
 
-    /// Reports only this principal's sessions. If a node does not know a session's principal, it reports the
-    /// event regardless of this filter.
+    /// Limits the feed to the sessions of one principal (a user or machine). If a node does not know a
+    /// session's principal, it reports that session's events regardless of this filter.
     pub fn principal(mut self, principal: &str) -> Self {
         principal.clone_into(&mut self.request.principal);
         self
     }
 
-    /// Reports only this session.
+    /// Limits the feed to the events of the session `id`.
     pub fn session(mut self, id: &SessionId) -> Self {
         id.reveal().clone_into(&mut self.request.session_id);
         self
     }
 
-    /// Includes the written values in events. By default, events contain only names.
+    /// Makes events include the values that were written. By default, events contain only the names of the
+    /// changed attributes, counters and sets.
     pub fn include_values(mut self) -> Self {
         self.request.include_values = true;
         self
@@ -56,14 +57,15 @@ impl<'c> WatchCall<'c> {
         self
     }
 
-    /// Reports only revocations, global logouts and gaps in the feed. Nodes that run older releases ignore
-    /// this filter.
+    /// Limits the feed to revocations, global logouts and reports of missed events. Nodes that run older
+    /// releases ignore this filter.
     pub fn revocations_only(mut self) -> Self {
         self.request.revocations_only = true;
         self
     }
 
-    /// Resumes from the cursor of an earlier feed. By default, the feed starts from now.
+    /// Resumes the feed at a position saved from an earlier subscription. By default, the feed starts from
+    /// now.
     pub fn from_cursor(mut self, cursor: WatchCursor) -> Self {
         self.cursor = cursor;
         self
@@ -122,8 +124,8 @@ impl<'c> IntoFuture for WatchCall<'c> {
     type Output = Result<Watch, Error>;
     type IntoFuture = BoxFuture<'c, Result<Watch, Error>>;
 
-    /// Starts the feed. Every event after this future completes is reported. Fails if the client cannot
-    /// subscribe to all partitions in time.
+    /// Starts the feed. Every event that happens after this future completes is reported. Fails if the client
+    /// cannot subscribe to all partitions in time.
     fn into_future(self) -> Self::IntoFuture {
         self.send().boxed()
     }

@@ -13,21 +13,23 @@ use crate::model::{Auth, Session, Value};
 pub struct WatchEvent {
     /// The partition that the event belongs to.
     pub partition: u32,
-    /// The key that identifies the session in all of its events. It cannot be used as a session ID. All zeros
-    /// for `LoggedOut` and `Missed`.
+    /// A hash that identifies the session in all of its events. It cannot be used as a session ID. It is all
+    /// zeros for `LoggedOut` and `Missed` events, which do not concern a single session.
     pub key: [u8; 16],
     /// The session's namespace.
     pub namespace: String,
-    /// The session's principal, or `None` if the session is anonymous or its principal is unknown.
+    /// The user or machine that is logged in to the session. `None` if the session is anonymous, or if the
+    /// node does not know its principal.
     pub principal: Option<String>,
-    /// True if the node does not know the session's principal.
+    /// True if `principal` is `None` because the node does not know it, so the session is not necessarily
+    /// anonymous.
     pub principal_unknown: bool,
-    /// When the event happened, in milliseconds since the Unix epoch. `None` for `Missed`, and for writes
-    /// that changed only counters or sets.
+    /// When the event happened, in milliseconds since the Unix epoch. `None` for `Missed` events, and for
+    /// writes that changed only counters or sets.
     pub at_ms: Option<u64>,
-    /// The replica that accepted the write. 0 for `Expired` and `Missed`.
+    /// The ID of the node that accepted the write. 0 for `Expired` and `Missed` events.
     pub replica_id: u32,
-    /// That replica's region, or `None` if it is no longer a cluster member.
+    /// The region of the node that accepted the write, or `None` if that node is no longer a cluster member.
     pub region: Option<String>,
     /// The kind of event, with its details.
     pub kind: WatchKind,
@@ -43,38 +45,40 @@ pub enum WatchKind {
     Changed(Changed),
     /// The session's ID was rotated.
     Rotated {
-        /// True if the old ID was invalidated immediately, as at a login.
+        /// True if the old ID was invalidated immediately, without a grace period. This is always the case at
+        /// a login.
         without_grace: bool,
-        /// The changes applied in the same write.
+        /// The changes that were applied atomically with the rotation.
         changed: Changed,
     },
-    /// A request used an ID that a rotation had invalidated. The cause is either a delayed request or a
-    /// stolen ID. Reported at most once per minute for each session and node.
+    /// A request used an old session ID after a rotation had invalidated it. The cause is either a delayed
+    /// request or a stolen ID. Reported at most once per minute for each session and node.
     Replayed,
     /// A principal was logged out globally, which permanently revokes its earlier sessions. If the event has
     /// no principal, the whole namespace was logged out.
     LoggedOut {
-        /// The key of the one session that was exempted from the logout, if any.
+        /// The change feed key of the one session that was exempted from the logout, if any.
         kept: Option<[u8; 16]>,
     },
-    /// The session was permanently revoked, directly or through its principal.
+    /// The session was permanently revoked, either directly or by a logout that was addressed to its
+    /// principal.
     Revoked {
-        /// The revocation reason.
+        /// The reason that was given for the revocation, such as `logout`.
         reason: String,
-        /// The session's last state, if requested and still available. For a session revoked through its
-        /// principal, the state comes with the later `Expired` event instead.
+        /// The session's last state, if the subscription requested it and the node still has it. For a
+        /// session revoked through its principal, the state comes with the later `Expired` event instead.
         final_state: Option<Session>,
     },
     /// The session expired.
     Expired {
-        /// The session's last state, if requested and still available.
+        /// The session's last state, if the subscription requested it and the node still has it.
         final_state: Option<Session>,
     },
-    /// Some events cannot be reported. If you cache sessions, read them again.
+    /// The feed has a gap: the node cannot report some events. If you cache sessions, read them again.
     Missed {
-        /// True if writes were missed.
+        /// True if the feed missed events about writes to sessions.
         changes: bool,
-        /// True if expiries were missed.
+        /// True if the feed missed events about sessions that expired.
         expiries: bool,
     },
 }
@@ -88,9 +92,9 @@ pub struct Changed {
     pub counters: Vec<CounterChange>,
     /// Sets whose members changed.
     pub sets: Vec<SetChange>,
-    /// True if the login was replaced.
+    /// True if the write replaced the session's login (its principal, roles and other authentication state).
     pub login_changed: bool,
-    /// The new login, if values were requested.
+    /// The session's new login. `None` unless the subscription used `include_values`.
     pub login: Option<Auth>,
 }
 
@@ -101,8 +105,8 @@ pub struct AttributeChange {
     pub name: String,
     /// True if the attribute was removed.
     pub removed: bool,
-    /// The written value, if values were requested. A concurrent write elsewhere may have won, so this is not
-    /// necessarily the current value.
+    /// The written value. `None` unless the subscription used `include_values`. A concurrent write elsewhere
+    /// may have won, so this is not necessarily the current value.
     pub value: Option<Value>,
 }
 
@@ -111,7 +115,7 @@ pub struct AttributeChange {
 pub struct CounterChange {
     /// The counter's name.
     pub name: String,
-    /// The counter's value when the event was sent, if values were requested.
+    /// The counter's value when the event was sent. `None` unless the subscription used `include_values`.
     pub sum: Option<i64>,
 }
 
@@ -120,9 +124,9 @@ pub struct CounterChange {
 pub struct SetChange {
     /// The set's name.
     pub name: String,
-    /// The added members, if values were requested.
+    /// The members that were added to the set. Empty unless the subscription used `include_values`.
     pub added: Vec<Bytes>,
-    /// The removed members, if values were requested.
+    /// The members that were removed from the set. Empty unless the subscription used `include_values`.
     pub removed: Vec<Bytes>,
 }
 

@@ -39,26 +39,27 @@ pub struct Watch {
     request: pb::WatchRequest,
     /// All partitions that this subscription covers.
     partitions: BTreeSet<u32>,
-    /// The latest cursor received for each partition, where a new stream resumes. It is past the events in
-    /// `buffered_messages`.
+    /// The latest feed position received for each partition, from which a new stream resumes. It may be ahead
+    /// of `delivered_cursors`, because it also covers the events in `buffered_messages`.
     received_cursors: BTreeMap<u32, Bytes>,
-    /// The latest cursor for each partition whose events have been returned to the caller.
+    /// For each partition, the feed position after the last event that was returned to the caller.
     delivered_cursors: BTreeMap<u32, Bytes>,
-    /// The partitions for which a node has sent a first cursor.
+    /// The partitions whose subscription a node has confirmed by sending a first cursor.
     started_partitions: BTreeSet<u32>,
     node_streams: SelectAll<BoxStream<'static, NodeStreamEvent>>,
-    /// The partitions that have no open stream. They are resubscribed at `retry_at`.
+    /// The partitions that have no open stream. They are resubscribed at `resubscribe_at`.
     unassigned_partitions: BTreeSet<u32>,
     retry_at: Instant,
-    /// The number of stream failures per node label, since that node last sent a message.
+    /// The number of stream failures at each node since that node last sent a message, keyed by
+    /// `region/name`.
     failures_by_node: BTreeMap<String, u32>,
     buffered_messages: VecDeque<pb::WatchEvents>,
     has_ended: bool,
 }
 
 impl Watch {
-    /// Returns the next non-empty batch of events, oldest first within each partition. Returns `None` after
-    /// an error. This method is cancel safe.
+    /// Returns the next non-empty batch of events, oldest first within each partition. Once this method has
+    /// returned an error, the feed has ended and later calls return `None`. This method is cancel safe.
     ///
     /// # Errors
     /// Fails if the nodes reject the subscription, for example because a cursor is malformed. Unreachable
@@ -84,8 +85,8 @@ impl Watch {
         }
     }
 
-    /// Returns the position after all events that [`Self::next`] has returned. Save it once you have
-    /// processed them, and resume with [`WatchCall::from_cursor`].
+    /// Returns the feed position after all events that [`Self::next`] has returned. Save the position once
+    /// you have processed those events, and resume with [`WatchCall::from_cursor`].
     #[must_use]
     pub fn cursor(&self) -> WatchCursor {
         WatchCursor::new(self.delivered_cursors.clone())
@@ -107,7 +108,8 @@ impl Watch {
         Ok(())
     }
 
-    /// Opens any streams that are due, and then waits for one stream event or for `retry_at`.
+    /// Opens streams for the partitions that have none, once `resubscribe_at` has passed. Then waits for one
+    /// message or failure from a stream, or until the next attempt to resubscribe.
     async fn process_next_event(&mut self) -> Result<(), Error> {
         if !self.unassigned_partitions.is_empty() && runtime::now() >= self.retry_at {
             self.open_missing_streams();

@@ -12,14 +12,14 @@ use crate::error::{Error, from_unary_failure};
 pub(super) enum NodeStreamEvent {
     /// The node sent a batch of events and cursors.
     Message {
-        /// The node's label, `region/name`.
+        /// The node that sent the message, as `region/name`.
         node: String,
-        /// The message as it was received.
+        /// The events, and the feed position that each partition has reached.
         message: pb::WatchEvents,
     },
-    /// The stream failed or was closed. This is its last item.
+    /// The stream failed or was closed. This is the stream's last item.
     Failed {
-        /// The node's label, `region/name`.
+        /// The node whose stream failed, as `region/name`.
         node: String,
         /// The partitions that the stream covered.
         partitions: Vec<u32>,
@@ -35,7 +35,7 @@ enum StreamState {
 }
 
 /// Returns a stream that subscribes to a node's change feed when it is first polled. The stream ends after
-/// [`Line::Failed`].
+/// [`NodeStreamEvent::Failed`].
 pub(super) fn open_node_stream(
     node: String,
     client: FeedServiceClient<Channel>,

@@ -8,23 +8,25 @@ use crate::client::Client;
 use crate::error::Error;
 use crate::model::{CausalToken, Changes, Created, Read, Rotated, Updated};
 
-/// The revocation reason for a session in which a different principal has logged in.
+/// The revocation reason for a session that was replaced, because a different user logged in from the same
+/// browser.
 const REASON_REPLACED: &str = "replaced";
 /// The revocation reason for a new session whose ID was never sent to the browser.
 const REASON_UNUSED: &str = "unused";
 const REASON_LOGOUT: &str = "logout";
 
-/// How long after a session ends a request might still have been sent before that end, in milliseconds.
+/// The longest time that an HTTP request is assumed to be in flight, in milliseconds. If a session ended more
+/// recently than this, the request may have been sent while the session was still valid.
 const IN_FLIGHT_WINDOW_MS: u64 = 60_000;
 
-/// The result of looking up the session that a cookie names.
+/// The result of looking up the session ID from a cookie.
 pub(super) enum SessionLookup {
     Live(Box<Read>),
     Invalid(InvalidReason),
 }
 
-/// Why a cookie's session ID is not valid. If a request has several cookies, the variant listed last takes
-/// precedence.
+/// The reason why a cookie's session ID is not valid. If a request has several invalid cookies, the reason
+/// that is declared last in this enum takes precedence.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum InvalidReason {
     /// The session is unknown or has expired.
@@ -33,7 +35,7 @@ pub(super) enum InvalidReason {
     Ended,
     /// The session was revoked or its ID was rotated recently, possibly after the request was sent.
     EndedRecently,
-    /// The ID was just replaced, and the new ID may not have reached the browser yet.
+    /// The session ID was just replaced, and the new ID may not have reached the browser yet.
     Superseded,
 }
 
@@ -60,11 +62,11 @@ pub(super) struct SessionBackend {
 }
 
 impl SessionBackend {
-    /// Reads the session that a cookie names.
+    /// Reads the session whose ID is in `cookie`.
     ///
-    /// If the writes that the cookie's causal token covers do not arrive in time, uses the state that the
-    /// region has. If the region does not have the session at all, returns an error, because the session may
-    /// still be replicating.
+    /// The read first waits for the user's earlier writes, which the cookie's causal token identifies. If
+    /// they do not arrive in time, it uses the state that the local region has. If the region does not have
+    /// the session at all, returns an error, because the session may still be replicating.
     pub(super) async fn look_up(&self, cookie: &CookiePayload) -> Result<SessionLookup, Error> {
         let get = || self.client.get(&self.config.namespace, &cookie.id);
         if cookie.token.as_bytes().is_empty() {
@@ -101,8 +103,8 @@ impl SessionBackend {
         }
     }
 
-    /// Returns true if `error` shows that the ID was replaced so recently that the new ID may not have
-    /// reached the browser.
+    /// Returns true if `error` shows that the session ID was replaced so recently that the new ID may not
+    /// have reached the browser.
     pub(super) fn is_superseded(&self, error: &Error) -> bool {
         let is_replaced = match error {
             Error::AlreadyRotated(_) => return true,
@@ -142,8 +144,9 @@ impl SessionBackend {
         Ok(LiveSession { id, token, session, id_replaced: false })
     }
 
-    /// Updates and touches a session that this request has read. The causal token makes a replica that has
-    /// not received the session wait for it, instead of reporting it as unknown.
+    /// Applies `changes` to a session that this request has read, and extends its idle timeout. The write
+    /// carries the cookie's causal token, so that a replica that has not received the session waits for it
+    /// instead of reporting it as unknown.
     pub(super) async fn update(
         &self,
         cookie: &CookiePayload,
@@ -154,8 +157,8 @@ impl SessionBackend {
         Ok(token)
     }
 
-    /// Extends a session's idle timeout. Gives up after `token_wait_ms`, because the next request will try
-    /// again.
+    /// Extends a session's idle timeout. Gives up after `token_wait_ms`, because the user's next HTTP request
+    /// will try again.
     pub(super) async fn touch(&self, cookie: &CookiePayload) -> Result<(), Error> {
         let call = self.client.touch(&self.config.namespace, &cookie.id).after(&cookie.token);
         call.timeout_ms(self.config.token_wait_ms).await.map(drop)
@@ -169,8 +172,8 @@ impl SessionBackend {
         }
     }
 
-    /// Revokes the session of an additional cookie, if that session is live. An unreadable session is
-    /// skipped, because the user was not using it either.
+    /// Revokes the session of a further cookie that the browser sent under the same name, if that session is
+    /// live. A session that cannot be read is skipped, because this request was not using it.
     pub(super) async fn log_out_if_live(&self, cookie: &CookiePayload) -> Result<(), Error> {
         match self.look_up(cookie).await {
             Ok(SessionLookup::Live(_)) => self.log_out(cookie).await,
@@ -189,15 +192,15 @@ impl SessionBackend {
         at_level!(call.after(&old.token), self.config.login).return_session().await
     }
 
-    /// Rotates a session's ID and applies changes in one atomic write. The old ID stays valid for the grace
-    /// period.
+    /// Rotates a session's ID and applies changes in one atomic write. The old ID stays valid for
+    /// `rotation_grace_ms`.
     pub(super) async fn rotate(&self, old: &CookiePayload, changes: Changes) -> Result<Rotated, Error> {
         let call = self.client.rotate(&self.config.namespace, &old.id).changes(changes).touch();
         at_level!(call.after(&old.token), self.config.save).grace_ms(self.config.rotation_grace_ms).await
     }
 
-    /// Creates a session for a login, and revokes `old`, the session of the previous principal, if there is
-    /// one. Returns the new session only once `old` has ended.
+    /// Creates a session for a login. If `old` is set, also revokes that session, which belongs to the
+    /// previous user. Returns the new session only once `old` has ended.
     pub(super) async fn replace_session(
         &self,
         old: Option<&CookiePayload>,
@@ -224,7 +227,8 @@ impl SessionBackend {
     }
 }
 
-/// Returns true if a read that failed with a causal token might succeed without waiting for that token.
+/// Returns true if a read that failed while waiting for a causal token's writes might succeed without the
+/// token.
 fn may_succeed_without_token(error: &Error) -> bool {
     matches!(error, Error::NotYet(_) | Error::DeadlineExceeded) || error.is_retryable()
 }

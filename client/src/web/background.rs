@@ -16,8 +16,8 @@ use crate::runtime;
 /// request.
 const BACKGROUND_WRITES_MAX: u32 = 4_096;
 
-/// How long a write may continue after its request was canceled. Requests to nodes also have their own
-/// timeouts.
+/// How long a background write may continue after its HTTP request was canceled. The write's requests to
+/// nodes also have their own timeouts.
 const DETACHED_WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Runs and tracks a bounded number of background writes. Clones share the same limit.
@@ -67,7 +67,8 @@ impl BackgroundWrites {
     }
 }
 
-/// Completes `DETACHED_WRITE_TIMEOUT` after the request stops waiting for the write's result.
+/// Waits until the HTTP request drops the receiver of the write's result, and then sleeps for
+/// `WRITE_TIMEOUT_AFTER_CANCEL`.
 async fn timeout_after_cancel<T>(result_tx: &mut oneshot::Sender<T>) {
     result_tx.closed().await;
     tokio::time::sleep(DETACHED_WRITE_TIMEOUT).await;

@@ -37,11 +37,12 @@ pub(super) fn mark_private(headers: &mut HeaderMap, default_directive: &'static 
     }
 }
 
-/// Returns true if a directive can let a shared cache store the response.
+/// Returns true if a `Cache-Control` directive can let a shared cache store the response, so that the caller
+/// must remove it.
 ///
-/// This includes `private`, because with a list of field names it protects only those fields.
-/// `must-revalidate` allows sharing only without `private`. `no-store` is no substitute for `private`,
-/// because `must-understand` overrides it.
+/// This includes `private`, because `private="field"` protects only the listed fields. The caller then adds a
+/// plain `private`. That makes `must-revalidate` harmless, which allows sharing only without `private`. The
+/// caller cannot rely on `no-store` instead, because `must-understand` overrides it.
 fn allows_shared_caching(directive: &[u8]) -> bool {
     let name = directive.split(|byte| *byte == b'=').next().unwrap_or_default().trim_ascii();
     ["public", "s-maxage", "private"].iter().any(|known| name.eq_ignore_ascii_case(known.as_bytes()))

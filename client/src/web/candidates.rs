@@ -11,18 +11,19 @@ use crate::model::Read;
 pub(super) enum CookieSelection {
     Live {
         session: Box<LiveSession>,
-        /// True if the cookie was signed or encrypted with an older key.
+        /// True if the selected cookie was signed or encrypted with a key other than the newest, so it should
+        /// be reissued.
         uses_old_key: bool,
         /// The request's other cookies whose sessions may also be live.
         other_cookies: Vec<CookiePayload>,
     },
-    /// None of the cookies names a live session.
+    /// None of the cookies contains the ID of a live session.
     Invalid(InvalidReason),
 }
 
 impl SessionBackend {
-    /// Selects the first cookie whose session is live. A session that cannot be read is skipped, but is not
-    /// assumed to have ended.
+    /// Selects the first cookie whose session is live. If a session cannot be read, its cookie is skipped,
+    /// but the session is not assumed to have ended.
     ///
     /// # Errors
     /// Fails if no session is known to be live and at least one could not be read.

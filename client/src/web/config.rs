@@ -13,11 +13,12 @@ const ROTATION_GRACE_MS_MAX: u32 = 600_000;
 pub struct WriteLevel {
     /// How many replicas must have the write before the node responds.
     pub consistency: Option<Consistency>,
-    /// When the write reaches the disk of the node that responds.
+    /// Whether the node syncs the write to its disk before or after it responds.
     pub durability: Option<Durability>,
 }
 
-/// What to do with the response when a request tries to change a session that ended while it was running.
+/// What the layer does with the response when a handler changes a session that was revoked, expired or
+/// replaced during the request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum OnEnded {
     /// Replace the response with an empty one, so that the client learns that nothing was saved. The status
@@ -41,37 +42,43 @@ pub struct SessionConfig {
     /// The absolute timeout (maximum lifetime), in milliseconds, at least 1. Default: the value in the
     /// namespace's policy, or else the node's.
     pub absolute_timeout_ms: Option<u64>,
-    /// A request that only reads the session touches it once this percentage of the idle timeout has passed
-    /// since the last recorded activity. Writes always touch it. Must be 1 to 90. Default: 10, so a session
-    /// stays valid for at least 90% of its idle timeout after its last read.
+    /// The percentage of the idle timeout that must pass after the last recorded activity before a read-only
+    /// request extends the timeout. Requests that write always extend it. Must be 1 to 90. Default: 10, so a
+    /// session stays valid for at least 90% of its idle timeout after its last read.
     pub touch_after_percent: u8,
-    /// How long a read waits for the writes that the cookie's causal token covers, in milliseconds. After
-    /// that, the request uses the state that the local region has. If the region does not have the session at
-    /// all, the read fails. Must be 1 to 60,000. Default: 500.
+    /// How long a read waits for the user's earlier writes to reach the local region, in milliseconds. The
+    /// causal token in the cookie identifies those writes. After this wait, the request uses the state that
+    /// the region has. If the region does not have the session at all, the read fails. Must be 1 to 60,000.
+    /// Default: 500.
     pub token_wait_ms: u32,
-    /// How long after a rotation the layer assumes that the new ID may not have reached the browser yet, in
-    /// milliseconds. At most 600,000. Default: 60,000.
+    /// How long after an ID rotation the layer assumes that the new ID may not have reached the browser yet,
+    /// in milliseconds. At most 600,000. Default: 60,000.
     ///
-    /// During this period, requests with the old ID never change the cookie. After a routine rotation, they
-    /// are served normally. After a login, they can neither read nor write the session: see
-    /// [`WebSession::log_in`](super::WebSession::log_in).
+    /// During this period, requests with the old ID never change the cookie. After a periodic rotation
+    /// (`rotate_after_ms`), they are served normally. After a login, they can neither read nor write the
+    /// session: see [`WebSession::log_in`](super::WebSession::log_in).
     pub rotation_grace_ms: u32,
-    /// Enables routine ID rotation. Once an ID is this many milliseconds old, the next request that uses the
-    /// session rotates it. Must be greater than `rotation_grace_ms`. A browser that misses the response with
-    /// the new ID is logged out when the grace period ends. Default: `None`, so the ID changes only at login.
+    /// Enables periodic ID rotation. Once a session ID is this many milliseconds old, the next request that
+    /// uses the session rotates it. Must be greater than `rotation_grace_ms`. A browser that misses the
+    /// response with the new ID is logged out when the grace period ends. Default: `None`, so the ID changes
+    /// only at login.
     pub rotate_after_ms: Option<u64>,
     /// What to do with the response if the session ended during the request. Default: [`OnEnded::Refuse`].
     pub on_ended: OnEnded,
-    /// The write level for session changes. Default: the namespace's policy.
+    /// The consistency level and durability for saving session changes. Default: those in the namespace's
+    /// policy.
     pub save: WriteLevel,
-    /// The write level for logins. Default: `Synced`, at the consistency level of the namespace's policy.
-    /// Without a policy that is `LocalOne`, so logins work as long as one node is up.
+    /// The consistency level and durability for logins. Default: `Synced`, at the consistency level in the
+    /// namespace's policy. Without a policy, that level is `LocalOne`, so logins work as long as one node is
+    /// up.
     ///
-    /// If a login replaces another principal's session, that session is revoked at the `logout` level. A
-    /// partial success is accepted there, because the revocation keeps replicating.
+    /// If a login replaces another user's session, that session is revoked with the `logout` settings. The
+    /// login succeeds even if too few replicas confirm the revocation, because the revocation keeps
+    /// replicating.
     pub login: WriteLevel,
-    /// The write level for logouts. Default: `LocalQuorum` and `Synced`. An acknowledged logout then survives
-    /// the loss of any one node, and users can still log out during a network partition between regions.
+    /// The consistency level and durability for logouts. Default: `LocalQuorum` and `Synced`. An acknowledged
+    /// logout then survives the loss of any one node, and users can still log out during a network partition
+    /// between regions.
     pub logout: WriteLevel,
 }
 

@@ -32,13 +32,13 @@ pub enum WebError {
     /// A value cannot be serialized as JSON.
     #[error("cannot serialize {name:?} as JSON")]
     Encode {
-        /// The name of the attribute or type.
+        /// The name of the attribute or Rust type that could not be serialized.
         name: String,
     },
     /// The session's data cannot be deserialized as the requested type.
     #[error("cannot deserialize {name:?} from the session")]
     Decode {
-        /// The name of the attribute or type.
+        /// The name of the attribute or Rust type that could not be deserialized.
         name: String,
     },
 }

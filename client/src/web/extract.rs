@@ -6,8 +6,8 @@ use http::request::Parts;
 
 use super::session::WebSession;
 
-/// Rejects the request with status 500 if the handler is not wrapped in a
-/// [`SessionLayer`](super::SessionLayer).
+/// Lets an axum handler take a `WebSession` argument. Rejects the request with status 500 if the handler is
+/// not wrapped in a [`SessionLayer`](super::SessionLayer).
 impl<S: Sync> FromRequestParts<S> for WebSession {
     type Rejection = (StatusCode, &'static str);
 

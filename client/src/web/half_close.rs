@@ -10,7 +10,8 @@ use axum::serve::Listener;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Sleep;
 
-/// The maximum time for which a disconnect is hidden from the server while a request is in progress.
+/// The maximum delay before a browser's disconnect is reported to the HTTP server, while a request awaits its
+/// response.
 const DISCONNECT_DELAY_MAX: Duration = Duration::from_secs(10);
 
 /// A listener for [`axum::serve`](axum::serve()) that lets a handler finish, for up to 10 seconds, after the
@@ -37,7 +38,7 @@ const DISCONNECT_DELAY_MAX: Duration = Duration::from_secs(10);
 pub struct HalfCloseListener<L>(L);
 
 impl<L: Listener> HalfCloseListener<L> {
-    /// Wraps a listener.
+    /// Wraps `listener`, so that a handler can finish after the browser disconnects.
     pub fn new(listener: L) -> Self {
         Self(listener)
     }
@@ -66,7 +67,7 @@ pub struct HalfCloseStream<I> {
     deferred_disconnect: Option<DeferredDisconnect>,
 }
 
-/// An EOF or read error that has not been reported to the server yet.
+/// An EOF or read error on a browser's connection that has not been reported to the HTTP server yet.
 #[derive(Debug)]
 struct DeferredDisconnect {
     read_result: io::Result<()>,
@@ -103,8 +104,8 @@ impl<I: AsyncRead + Unpin> AsyncRead for HalfCloseStream<I> {
 }
 
 impl<I> HalfCloseStream<I> {
-    /// Marks the pending request as answered once a write completes, and wakes the reader to report any
-    /// deferred disconnect. Returns `written` unchanged.
+    /// Marks the pending request as answered once a socket write completes, and wakes the reader so that it
+    /// reports any deferred disconnect. Returns `written` unchanged.
     fn after_write(&mut self, written: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
         if written.is_ready() {
             self.has_pending_request = false;

@@ -31,7 +31,8 @@ impl RequestSession {
         }
     }
 
-    /// Marks the response as dependent on the session. Fails if the handler has already returned.
+    /// Records that the handler has used the session, which keeps the response out of shared caches. Fails if
+    /// the handler has already returned.
     fn begin_write(&self) -> Result<(), WebError> {
         let mut state = self.state();
         state.is_used = true;

@@ -17,7 +17,8 @@ use crate::model::{Changes, Read, Rotated};
 /// The session of one HTTP request, shared by the middleware and the handler.
 pub(super) struct RequestSession {
     pub(super) backend: SessionBackend,
-    /// Serializes this session's loads and writes. It is held across requests to nodes.
+    /// Ensures that only one load or write of this session runs at a time. The lock is held while waiting for
+    /// a node's response.
     pub(super) operation_lock: tokio::sync::Mutex<()>,
     state: Mutex<RequestState>,
 }
@@ -35,7 +36,7 @@ impl RequestSession {
         self.state.lock()
     }
 
-    /// Adds to the buffered changes. Fails if the handler has already returned.
+    /// Applies `change` to the buffer of unsaved changes. Fails if the handler has already returned.
     pub(super) fn buffer_change(&self, change: impl FnOnce(Changes) -> Changes) -> Result<(), WebError> {
         let mut state = self.state();
         if state.is_closed {
@@ -46,8 +47,8 @@ impl RequestSession {
         Ok(())
     }
 
-    /// Runs a write in the background and waits for it, so that it completes even if the HTTP request is
-    /// canceled.
+    /// Runs a write in a background task and waits for its result. The task lets the write complete even if
+    /// the HTTP request is canceled.
     pub(super) async fn run_to_completion<W>(
         self: &Arc<Self>,
         write: impl FnOnce(Arc<Self>) -> W,
@@ -58,7 +59,8 @@ impl RequestSession {
         self.backend.background_writes.run(write(Arc::clone(self))).await
     }
 
-    /// Loads the session if it is not loaded yet, and marks the response as dependent on it.
+    /// Loads the session if it is not loaded yet. Also records that the handler has used the session, which
+    /// keeps the response out of shared caches.
     pub(super) async fn load(&self) -> Result<(), WebError> {
         self.state().is_used = true;
         let _turn = self.operation_lock.lock().await;
@@ -223,8 +225,9 @@ impl RequestSession {
         }
     }
 
-    /// Returns `outcome` unchanged, but first adopts the new session ID if the write was a partial success.
-    /// The browser needs that ID, because the old one may already be invalid.
+    /// Returns `outcome` unchanged. If the write was applied but too few replicas confirmed it, first
+    /// switches this request to the new session ID. The browser needs that ID, because the old one may
+    /// already be invalid.
     pub(super) async fn adopt_id_on_partial_success<T>(&self, outcome: Result<T, Error>) -> Result<T, Error> {
         if let Err(Error::Partial(partial)) = &outcome
             && let Some(id) = partial.new_id.clone()
@@ -238,8 +241,8 @@ impl RequestSession {
         outcome
     }
 
-    /// Records that the session ended or was superseded during the request, and returns the matching error.
-    /// The session is not created again, because that would undo a logout.
+    /// Records that the session ended or that its ID was replaced during the request, and returns the
+    /// matching error. The session is not created again, because that would undo a logout.
     fn handle_session_gone(&self, error: &Error) -> WebError {
         let mut state = self.state();
         if self.backend.is_superseded(error) {
@@ -250,8 +253,8 @@ impl RequestSession {
         WebError::Ended
     }
 
-    /// Extends the session's idle timeout. A failure does not fail the request, because the session was valid
-    /// when the request read it.
+    /// Extends the session's idle timeout. An error here does not fail the HTTP request, because the session
+    /// was valid when the request read it.
     async fn touch(&self, content: CookiePayload) {
         match self.backend.touch(&content).await {
             Ok(()) => {

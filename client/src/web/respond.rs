@@ -9,7 +9,8 @@ use super::cookie::{removal_header, set_cookie_header};
 use super::error::{NotSaved, WebError};
 use super::state::{CookieChange, RequestState};
 
-/// Returns the final response. Reports a failed save, sets or removes the cookie, and adds caching headers.
+/// Applies the session's outcome to the handler's response: reports a failed save, sets or removes the
+/// cookie, and adds caching headers.
 pub(super) fn finalize_response<B: Default>(
     config: &SessionConfig,
     state: &RequestState,

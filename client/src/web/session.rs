@@ -140,10 +140,8 @@ impl WebSession {
         self.0.buffer_change(|changes| changes.remove_member(set, member))
     }
 
-    /// Returns the session's login, or `None` if nobody has logged in.
-    ///
-    /// # Errors
-    /// Fails if the session cannot be read.
+    /// Returns the session's login (its principal, roles and other authentication state), or `None` if nobody
+    /// has logged in.
     pub async fn auth(&self) -> Result<Option<Auth>, WebError> {
         self.0.load().await?;
         let auth = self.0.state().session().and_then(|session| session.auth.clone());

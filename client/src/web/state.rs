@@ -13,8 +13,8 @@ pub(super) struct LiveSession {
     pub(super) id: SessionId,
     pub(super) token: CausalToken,
     pub(super) session: Session,
-    /// True if the ID was rotated and is in its grace period. This request must then not overwrite the new
-    /// cookie that another response carries.
+    /// True if another request has rotated `id`, which stays valid only for a grace period. This request must
+    /// then not overwrite the new cookie that the other request's response carries.
     pub(super) id_replaced: bool,
 }
 
@@ -29,11 +29,11 @@ impl LiveSession {
 pub(super) enum SessionStatus {
     /// The request has no valid session, so it is treated as a new visitor.
     NoSession,
-    /// The request has at least one session cookie, which has not been looked up yet.
+    /// The request has at least one session cookie, but no session has been read from a node yet.
     NotLoaded(Vec<RequestCookie>),
     Live(Box<LiveSession>),
-    /// A login has just replaced the session ID. This request must not overwrite the new cookie that another
-    /// response carries.
+    /// A login in another request has just replaced the session ID. This request must not overwrite the new
+    /// cookie that the login's response carries.
     Superseded,
 }
 
@@ -47,13 +47,14 @@ pub(super) enum CookieChange {
 
 pub(super) struct RequestState {
     pub(super) status: SessionStatus,
-    /// Other cookies with the same name whose sessions may be live. The application can remove only the
-    /// cookie for its own domain and path, which may be one of these.
+    /// The request's other cookies with the same name, whose sessions may also be live. The response can
+    /// remove only the cookie for the application's own domain and path, which may be one of these instead of
+    /// the selected cookie.
     pub(super) other_cookies: Vec<CookiePayload>,
     /// The buffered changes that have not been written yet.
     pub(super) pending_changes: Changes,
     pub(super) cookie_change: CookieChange,
-    /// The failed write and its cause, if there was one.
+    /// The kind and cause of the failure, if a save, login or logout failed during this request.
     pub(super) save_failure: Option<(NotSaved, WebError)>,
     /// True if the handler has read or changed the session, so the response may depend on it.
     pub(super) is_used: bool,
@@ -127,7 +128,7 @@ impl RequestState {
     }
 
     /// Returns the session ID and causal token to store in the cookie. Returns `None` if there is no session,
-    /// or if several cookies have not been looked up.
+    /// or if the request has several cookies and none has been selected yet.
     pub(super) fn cookie_payload(&self) -> Option<CookiePayload> {
         match &self.status {
             SessionStatus::NotLoaded(cookies) => match &cookies[..] {
@@ -139,19 +140,19 @@ impl RequestState {
         }
     }
 
-    /// Switches to a session that has a new ID, and makes the response set the cookie.
+    /// Switches this request to a session that has a new ID, and makes the response set the cookie.
     pub(super) fn adopt_session(&mut self, live: LiveSession) {
         (self.status, self.cookie_change) = (SessionStatus::Live(Box::new(live)), CookieChange::Set);
     }
 
-    /// Returns false if another request has rotated the ID, because setting the cookie would then overwrite
-    /// the new ID.
+    /// Returns true if the response may set the session cookie. It must not if another request has rotated
+    /// the session ID, because the old ID would overwrite the new one in the browser.
     pub(super) fn may_set_cookie(&self) -> bool {
         !matches!(&self.status, SessionStatus::Live(live) if live.id_replaced)
     }
 
-    /// Records that the session has ended. The response removes the cookie, unless another cookie may still
-    /// be live.
+    /// Records that the session has ended. The response then removes the cookie, unless the request has
+    /// another cookie whose session may still be live.
     pub(super) fn mark_ended(&mut self) {
         let cookie_change =
             if self.other_cookies.is_empty() { CookieChange::Remove } else { CookieChange::Keep };

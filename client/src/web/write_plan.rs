@@ -6,7 +6,7 @@ use super::error::WebError;
 use super::state::{LiveSession, RequestState, SessionStatus};
 use crate::model::{Auth, Changes};
 
-/// The write that saving a request's session requires.
+/// The request that must be sent to a node to save an HTTP request's session.
 pub(super) enum SaveAction {
     Nothing,
     Create(Changes),
@@ -16,7 +16,7 @@ pub(super) enum SaveAction {
     Touch(CookiePayload),
 }
 
-/// The write that a login requires.
+/// How a login is written: to a new session, or to the current session under a new ID.
 pub(super) enum LoginPlan {
     /// Create a new session, and revoke the old one if there is one.
     CreateSession(Option<CookiePayload>, Changes),
@@ -45,8 +45,8 @@ impl RequestState {
         self.save_failure.as_ref().map(|(_, error)| error.clone())
     }
 
-    /// Returns true if there are buffered changes, or if a rotation or touch is due. `now_ms` is the
-    /// cluster's time.
+    /// Returns true if there are buffered changes, or if it is time to rotate the session's ID or extend its
+    /// idle timeout. `now_ms` is the cluster's time.
     pub(super) fn needs_save(&self, config: &SessionConfig, now_ms: u64) -> bool {
         let is_due = |live: &LiveSession| {
             live.is_rotation_due(config.rotate_after_ms, now_ms)
@@ -88,8 +88,8 @@ impl RequestState {
         }
     }
 
-    /// Takes the buffered changes, and returns the write for a login. A session that belongs to another
-    /// principal is replaced instead of reused.
+    /// Takes the buffered changes, and decides how to write the login. If the current session belongs to
+    /// another user, it is replaced instead of reused.
     pub(super) fn plan_login(&mut self, auth: Auth, device: &str) -> LoginPlan {
         let pending = std::mem::take(&mut self.pending_changes);
         let with_login = |changes: Changes| changes.auth(auth.clone()).device(device);
@@ -119,8 +119,8 @@ impl RequestState {
 }
 
 impl LiveSession {
-    /// Returns true if the ID is old enough for a routine rotation, and no other request has rotated it
-    /// already.
+    /// Returns true if the session ID is at least `after_ms` old and no other request has rotated it already.
+    /// Returns false if `after_ms` is `None`, which disables periodic rotation.
     fn is_rotation_due(&self, after_ms: Option<u64>, now_ms: u64) -> bool {
         let since_ms = self.session.rotated_at_ms.max(self.session.created_at_ms);
         let age_ms = now_ms.saturating_sub(since_ms);

@@ -17,7 +17,7 @@ const NOT_FOUND_REASON: &str = "SESSION_NOT_FOUND";
 /// - 2: invalid usage
 /// - 3: the cluster is unreachable, or the request timed out
 /// - 4: the cluster rejected the request
-/// - 5: the change was applied, but has not yet completed everywhere that was requested
+/// - 5: the change was accepted, but has not yet reached all of the requested replicas or regions
 #[derive(Debug, thiserror::Error)]
 pub enum CliError {
     /// The arguments are invalid.
@@ -54,7 +54,7 @@ pub enum CliError {
         /// The underlying I/O error.
         source: io::Error,
     },
-    /// One or more checks failed. The command has already printed the details.
+    /// The command's health or consistency checks found a problem, and it has already printed the details.
     #[error("{0}")]
     ChecksFailed(String),
     /// A failure that no other variant covers.
@@ -84,8 +84,8 @@ impl CliError {
         }
     }
 
-    /// Returns the error as JSON. Partial successes and pending revocations are under the key `partial`, and
-    /// all other errors are under `error`.
+    /// Returns the error as a JSON object with one key. The key is `partial` for `PartialSuccess` and
+    /// `RevocationPending`, and `error` for all other variants.
     pub(crate) fn to_json(&self) -> Json {
         let mut fields = json!({ "reason": self.reason_code(), "message": self.to_string() });
         let partial = match self {

@@ -25,7 +25,7 @@ impl Progress {
         Self(bar)
     }
 
-    /// Shows `text` as the current step.
+    /// Shows `text` next to the spinner, replacing the previous message.
     pub fn set_step(&self, text: impl Into<String>) {
         self.0.set_message(text.into());
     }

@@ -29,12 +29,12 @@ pub enum ConfigError {
         /// A description of the allowed values.
         allowed: String,
     },
-    /// A section was rejected by the module that it configures.
+    /// A section of the file, such as `[engine]`, failed the validation of the subsystem that it configures.
     #[error("{section}: {detail}")]
     Section {
         /// The name of the section, such as `engine`.
         section: &'static str,
-        /// The module's error message.
+        /// The subsystem's description of what is invalid.
         detail: String,
     },
     /// Another `ConfigError`, together with the path of the file in which it occurred.

@@ -8,18 +8,21 @@ use std::time::Duration;
 
 const SECOND_NS: u64 = 1_000_000_000;
 
-/// A leaky bucket that each event fills, and that drains at the allowed rate.
+/// A lock-free rate limiter, modeled as a leaky bucket: each event adds to the bucket, which drains at the
+/// allowed rate.
 #[derive(Debug, Default)]
 pub struct RateLimiter {
-    /// When the bucket will be empty, in nanoseconds of the monotonic clock.
+    /// The time at which the leaky bucket will have drained completely, in nanoseconds of the monotonic
+    /// clock.
     empty_at_ns: AtomicU64,
 }
 
 impl RateLimiter {
-    /// Admits one event if the bucket has room. The bucket holds `burst_s` seconds of events.
+    /// Admits one event if that stays within a rate of `per_second`. Bursts of up to `burst_s` seconds' worth
+    /// of events are allowed.
     ///
     /// # Errors
-    /// Returns the time until the bucket has room for one event.
+    /// Returns how long to wait until an event would be admitted.
     pub fn try_acquire(&self, now: Duration, per_second: u32, burst_s: u64) -> Result<(), Duration> {
         let full_ns = full_at_ns(now, burst_s);
         let with_event = |empty_at_ns| empty_at_after(empty_at_ns, now, per_second, 1);
@@ -36,20 +39,23 @@ impl RateLimiter {
         empty_at_after(empty_at_ns, now, per_second, 1) <= full_at_ns(now, burst_s)
     }
 
-    /// Counts events that have already happened. The bucket may overflow, which delays later events.
+    /// Counts events that have already happened, even if they exceed the rate limit. Any excess delays later
+    /// events.
     pub fn debit(&self, now: Duration, per_second: u32, events: u64) {
         let add = |empty_at_ns| Some(empty_at_after(empty_at_ns, now, per_second, events));
         let _ = self.empty_at_ns.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add);
     }
 }
 
-/// Returns when a bucket will be empty after `events` more events.
+/// Returns the time at which the leaky bucket will have drained if `events` more events are added at `now`,
+/// in nanoseconds.
 fn empty_at_after(empty_at_ns: u64, now: Duration, per_second: u32, events: u64) -> u64 {
     let interval_ns = SECOND_NS / u64::from(per_second.max(1));
     empty_at_ns.max(nanoseconds(now)).saturating_add(interval_ns.saturating_mul(events))
 }
 
-/// Returns when a bucket that is full at `now` will be empty.
+/// Returns the time at which the leaky bucket will have drained if it is completely full at `now`, in
+/// nanoseconds.
 fn full_at_ns(now: Duration, burst_s: u64) -> u64 {
     nanoseconds(now).saturating_add(burst_s * SECOND_NS)
 }

@@ -19,7 +19,8 @@ struct Setting {
     string_value: Option<String>,
 }
 
-/// Parses TOML text, with errors that name the setting at fault.
+/// Parses TOML text into `T`. Durations and sizes may have units, such as `"30m"`, and errors name the
+/// invalid setting.
 pub fn parse<T: DeserializeOwned>(text: &str) -> Result<T, ConfigError> {
     let text = replace_quantities(text)?;
     // Parse the rewritten text again, because the replacements shift the byte offsets that errors refer to.
@@ -33,7 +34,8 @@ pub fn parse<T: DeserializeOwned>(text: &str) -> Result<T, ConfigError> {
     })
 }
 
-/// Replaces values such as `"30m"` and `"2GiB"` with numbers. Line numbers stay the same.
+/// Replaces strings such as `"30m"` and `"2GiB"` with numbers of milliseconds or bytes. The result has the
+/// same line numbers, so errors still point to the right line.
 fn replace_quantities(text: &str) -> Result<String, ConfigError> {
     let mut replaced = String::with_capacity(text.len());
     let mut copied_up_to = 0;

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct AccessConfig {
-    /// The path of the grants file. Default: empty, which gives every client full access.
+    /// The path of the grants file, which assigns each client its roles and namespaces. Default: empty, which
+    /// gives every client full access.
     pub grants_file: PathBuf,
 }

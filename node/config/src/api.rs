@@ -8,7 +8,8 @@ use sojourn_base::config_error::ConfigError;
 use sojourn_base::security::identity::valid_name;
 use sojourn_model::tokens::TokenAlgorithm;
 
-/// Settings for request limits, the change feed and the operations port.
+/// Settings for request limits, the change feed, and the HTTP port for health probes and metrics (the
+/// operations port).
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct ApiConfig {
@@ -23,26 +24,26 @@ pub struct ApiConfig {
     /// The maximum number of requests in flight on one `Pipeline` stream. Further requests wait. Default:
     /// 1,024.
     pub pipeline_calls_max: usize,
-    /// The target size of a `Pipeline` response message, in bytes. The last response in a message may exceed
-    /// it. Default: 64 KiB.
+    /// The target size of a message on a `Pipeline` stream, which batches several responses, in bytes. The
+    /// last response added may take the message over this size. Default: 64 KiB.
     pub pipeline_message_bytes: usize,
-    /// The maximum number of requests that may be waiting in the node. Further requests are rejected.
-    /// Default: 65,536.
+    /// The maximum number of requests that may be waiting concurrently on this node. Further requests are
+    /// rejected. Default: 65,536.
     pub calls_max: usize,
     /// The maximum number of session IDs in one `BatchGet` request. Default: 256.
     pub batch_get_items_max: usize,
-    /// The maximum number of unknown session IDs per second that are looked up on other replicas. Further
-    /// requests for unknown IDs fail with a retryable error. Default: 1,000.
+    /// The maximum rate at which this node asks other replicas about session IDs that it does not know, per
+    /// second. Further requests for unknown IDs fail with a retryable error. Default: 1,000.
     pub lookups_per_second_max: u32,
     /// The maximum number of concurrent change feed streams. Further streams are rejected. Default: 256.
     pub feed_watches_max: usize,
-    /// The target size of a change feed message, in bytes. The last event in a message may exceed it.
-    /// Default: 64 KiB.
+    /// The target size of a change feed message, which batches several events, in bytes. The last event added
+    /// may take the message over this size. Default: 64 KiB.
     pub feed_message_bytes: usize,
     /// How often a change feed scans for expired sessions, in milliseconds. Default: 5,000.
     pub feed_expiry_interval_ms: u64,
-    /// How often a change feed sends cursors that have advanced without an event, in milliseconds. Default:
-    /// 10,000.
+    /// How often a change feed sends the client its resume position (cursor) if the position has advanced
+    /// without an event, in milliseconds. Default: 10,000.
     pub feed_cursor_interval_ms: u64,
     /// How long a graceful shutdown waits for in-flight requests to finish and for peers to receive the
     /// latest writes, in milliseconds. Default: 5,000.
@@ -50,12 +51,13 @@ pub struct ApiConfig {
     /// The `host:port` of the operations port, which serves health probes, metrics and the console over plain
     /// HTTP. Default: empty, which disables the port.
     pub health_listen: String,
-    /// The maximum number of connections to the operations port. At the limit, a new connection evicts the
-    /// one that has been idle longest. Default: 1,024.
+    /// The maximum number of concurrent connections to the HTTP port at `health_listen`. At the limit, a new
+    /// connection evicts the one that has been idle longest. Default: 1,024.
     pub http_connections_max: usize,
-    /// Additional host names that browsers may use to open the console. Default: none.
+    /// Additional host names that browsers may use to open the node's web console. Default: none.
     pub console_hosts: Vec<String>,
-    /// The file that contains the console password. Default: empty, which makes the console read-only.
+    /// The file that contains the password for the node's web console. Default: empty, which makes the
+    /// console read-only.
     pub console_password_file: PathBuf,
     /// The clients that may introspect and revoke tokens over HTTP. Maps each client name to its password
     /// file.

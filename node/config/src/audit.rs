@@ -11,7 +11,8 @@ pub const AUDIT_FILES_MAX: u32 = 10_000;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum OnFailure {
-    /// Serve the requests. The log later records how many lines were lost.
+    /// Serve the requests without auditing them. Once the log is writable again, it records how many lines
+    /// were lost.
     #[default]
     Continue,
     /// Reject the requests with `AUDIT_FAILED`.

@@ -39,7 +39,8 @@ pub struct Config {
     pub node: NodeConfig,
     /// The certificate and key files for mutual TLS.
     pub tls: TlsFiles,
-    /// The files that contain the cluster key, the disk keys and the ID keys.
+    /// The files that contain the node's secret keys, for encrypting its disk, hashing session IDs and
+    /// signing tokens.
     pub keys: KeyFiles,
     /// Connection and HTTP/2 limits on the gRPC port.
     #[serde(default)]
@@ -59,7 +60,7 @@ pub struct Config {
     /// Settings for the Raft-based cluster membership.
     #[serde(default)]
     pub membership: MembershipConfig,
-    /// Request limits, the change feed and the operations port.
+    /// Settings for request limits, the change feed, and the HTTP port for health probes and metrics.
     #[serde(default)]
     pub api: ApiConfig,
     /// Access control for clients.
@@ -68,10 +69,10 @@ pub struct Config {
     /// The audit log's location, rotation and failure handling.
     #[serde(default)]
     pub audit: AuditConfig,
-    /// The port for Redis clients.
+    /// Settings for the port that serves Redis clients.
     #[serde(default)]
     pub redis: RedisConfig,
-    /// Logging and tracing.
+    /// Settings for logging and tracing.
     #[serde(default)]
     pub telemetry: TelemetryConfig,
 }

@@ -42,17 +42,21 @@ pub struct NodeConfig {
     pub weight: u32,
     /// The name of the node that bootstraps the cluster. Set the same value on all nodes.
     ///
-    /// That node creates the cluster once more than half of the other seeds report that they do not belong to
-    /// one. The setting has no effect after that.
+    /// That node creates the cluster once more than half of the other nodes in `seeds` report that they do
+    /// not belong to a cluster. The setting has no effect after that.
     #[serde(default)]
     pub founder: Option<String>,
-    /// Whether this node bootstraps a new cluster, unless it learns of an existing one. As an alternative to
-    /// `founder`, set it on exactly one node. It has no effect once the node belongs to a cluster.
+    /// Whether this node bootstraps a new cluster, unless it learns of an existing one. It has no effect once
+    /// the node belongs to a cluster.
+    ///
+    /// This is an alternative to `founder`. Set it on exactly one node.
     #[serde(default)]
     pub bootstrap: bool,
     /// How long a `bootstrap` node with an empty disk waits to hear from an existing cluster before it
-    /// creates one, in milliseconds. This applies if there are no seeds or they do not respond. Use 0 only if
-    /// no other node can exist. Default: 2,000.
+    /// creates one, in milliseconds. Default: 2,000.
+    ///
+    /// The wait applies if `seeds` is empty or the nodes in it do not respond. Use 0 only if no other node
+    /// can exist.
     #[serde(default = "default_bootstrap_wait_ms")]
     pub bootstrap_wait_ms: u64,
     /// The `host:port` addresses of the nodes to contact when joining the cluster.
@@ -67,28 +71,29 @@ pub struct NodeConfig {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct KeyFiles {
-    /// The file with the cluster key, which must be the same on all nodes.
+    /// The file with the cluster key, a secret that must be the same on all nodes.
     pub cluster_key_file: PathBuf,
     /// The file with a rotatable key that encrypts this node's disk. Default: empty, which uses the cluster
     /// key.
     #[serde(default)]
     pub disk_key_file: PathBuf,
-    /// The file with the old disk key during a rotation. It is needed only for the first start with the new
-    /// key. Default: empty.
+    /// The file with the previous disk encryption key during a key rotation. It is needed only for the first
+    /// start with the new key. Default: empty.
     #[serde(default)]
     pub previous_disk_key_file: PathBuf,
     /// The file with the key that hashes the IDs of new sessions and signs access tokens. It must be the same
     /// on all nodes. Default: empty, which uses the cluster key.
     #[serde(default)]
     pub id_key_file: PathBuf,
-    /// The files with additional ID keys that are accepted during a rotation: the upcoming key, and old keys
-    /// that existing sessions still use. Default: none.
+    /// The files with additional keys for hashing session IDs, which are accepted during a key rotation: the
+    /// upcoming key, and old keys that existing sessions still use. Default: none.
     #[serde(default)]
     pub other_id_key_files: Vec<PathBuf>,
 }
 
 impl KeyFiles {
-    /// Loads this node's disk keys. Returns `None` if no disk key is configured.
+    /// Loads the current and previous keys that encrypt this node's disk. Returns `None` if `disk_key_file`
+    /// is not set.
     ///
     /// # Errors
     /// Fails if a file is unreadable or does not contain a valid key.
@@ -120,8 +125,8 @@ fn default_weight() -> u32 {
     1
 }
 
-/// Returns the default for `bootstrap_wait_ms`. It is twice the interval at which members retry contacting a
-/// bootstrap node that they have lost.
+/// Returns the default for `bootstrap_wait_ms`. It is twice the interval at which members retry contacting an
+/// unreachable bootstrap node, so that an existing cluster reaches the node before it creates a new one.
 fn default_bootstrap_wait_ms() -> u64 {
     2_000
 }
@@ -153,8 +158,8 @@ impl NodeConfig {
         self.bootstrap || self.founder.as_ref() == Some(&self.name)
     }
 
-    /// Returns how long this node waits to hear from an existing cluster before it bootstraps one without a
-    /// majority of its seeds. `None` means that it waits indefinitely.
+    /// Returns how long this node waits for an existing cluster before it creates one even though most of its
+    /// `seeds` have not responded. `None` means that it waits indefinitely.
     #[must_use]
     pub fn bootstrap_wait(&self) -> Option<Duration> {
         let has_others = self.seeds.iter().any(|seed| seed != self.advertised());

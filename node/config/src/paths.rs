@@ -8,20 +8,22 @@ use sojourn_base::security::PasswordFile;
 use super::{Config, ConfigError};
 
 impl Config {
-    /// Returns the Redis password files by user name. The file in `redis.password_file` is stored under the
-    /// empty name.
+    /// Returns the Redis password files by user name. The default user's file, `redis.password_file`, has the
+    /// empty string as its user name.
     pub fn redis_password_files(&self) -> BTreeMap<String, PasswordFile> {
         let mut files = password_files_by_user("redis.users", &self.redis.users);
         files.extend(unnamed_password_file("redis.password_file", &self.redis.password_file));
         files
     }
 
-    /// Returns the password file of each token client, by client name.
+    /// Returns the password file of each client that may introspect and revoke access tokens over HTTP, by
+    /// client name.
     pub fn token_client_password_files(&self) -> BTreeMap<String, PasswordFile> {
         password_files_by_user("api.token_clients", &self.api.token_clients)
     }
 
-    /// Returns the console's password file under the empty user name, or an empty map if none is configured.
+    /// Returns a map with the web console's password file, whose user name is the empty string. The map is
+    /// empty if no file is configured.
     pub fn console_password_files(&self) -> BTreeMap<String, PasswordFile> {
         unnamed_password_file("api.console_password_file", &self.api.console_password_file)
     }

@@ -19,8 +19,8 @@ pub struct RedisConfig {
     pub advertise: String,
     /// The master name that Sentinel clients ask for. Default: `mymaster`.
     pub sentinel_master_name: String,
-    /// The namespace that stores Redis database 0. Other databases append their number, as in `redis.1`.
-    /// Default: `redis`.
+    /// The Sojourn namespace that stores Redis database 0. Other databases append their number to it, as in
+    /// `redis.1`. Default: `redis`.
     pub namespace: String,
     /// Whether the port uses TLS with the node's certificate. Clients do not need a certificate. Default:
     /// `false`.
@@ -32,13 +32,14 @@ pub struct RedisConfig {
     pub users: BTreeMap<String, PathBuf>,
     /// The maximum number of concurrent Redis connections. Further connections are rejected. Default: 10,000.
     pub connections_max: usize,
-    /// Rules for key prefixes, which add to or override the built-in rules for session libraries.
+    /// Settings for individual key prefixes. They add to or override the built-in settings for known session
+    /// libraries.
     #[serde(rename = "prefix", skip_serializing_if = "Vec::is_empty")]
     pub prefixes: Vec<PrefixConfig>,
 }
 
-/// A `[[redis.prefix]]` entry, which configures the keys with one prefix. Omitted settings fall back to the
-/// built-in rule for the keys' session library.
+/// A `[[redis.prefix]]` entry, which configures the keys with one prefix. If the keys belong to a known
+/// session library, omitted settings fall back to that library's built-in settings.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct PrefixConfig {
@@ -52,8 +53,8 @@ pub struct PrefixConfig {
     /// The session field that contains the user name. Use dots for a field that is nested in JSON or in a
     /// serialized Java object. An empty string means that there is no such field.
     pub principal: Option<String>,
-    /// Whether `SCAN` and `KEYS` return these keys. This requires storing each key's name, which contains its
-    /// session ID. Default: `false`.
+    /// Whether `SCAN` and `KEYS` return these keys. This requires storing each key's name, which contains the
+    /// session ID, instead of only its hash. Default: `false`.
     pub listed: bool,
 }
 

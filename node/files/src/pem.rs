@@ -13,13 +13,15 @@ use zeroize::Zeroizing;
 
 const BEGIN_MARKER: &str = "-----BEGIN ";
 const DASHES: &str = "-----";
-/// The start of a PEM block after base64 encoding, which is how `kubectl get secret` prints PEM files.
+/// The base64 encoding of `-----BEGIN`. It reveals a PEM file that was base64-encoded as a whole, as `kubectl
+/// get secret` prints it.
 const BEGIN_IN_BASE64: &str = "LS0tLS1CRUdJT";
 
 /// The reason that PEM text cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PemError {
-    /// The text contains no block of the expected kind, which the value names.
+    /// The text contains no PEM block of the expected kind. The string names that kind, such as
+    /// "certificate".
     #[error("it contains no PEM {0}; if it is DER or PKCS #12, convert it to PEM with openssl")]
     Missing(&'static str),
     /// The whole PEM text is base64-encoded.
@@ -37,7 +39,8 @@ pub enum PemError {
     /// The certificate is in OpenSSL's `TRUSTED CERTIFICATE` format, which is not supported.
     #[error("it contains a TRUSTED CERTIFICATE; convert it with `openssl x509 -in FILE -out NEW_FILE`")]
     TrustedCertificate,
-    /// The private key matches a certificate in the chain, but not the first certificate.
+    /// The certificate chain is in the wrong order: the private key matches one of its certificates, but not
+    /// the first.
     #[error(
         "the certificate chain is in the wrong order; put the leaf certificate first, followed by the \
          intermediate CAs"
@@ -46,7 +49,7 @@ pub enum PemError {
     /// The private key matches no certificate in the chain.
     #[error("the private key does not match the certificate")]
     KeyMismatch,
-    /// The key or the certificate cannot be parsed.
+    /// The key or the certificate is malformed, or uses an unsupported algorithm.
     #[error(
         "the key or certificate is unsupported; use X.509 v3 with ECDSA P-256 or P-384, Ed25519, or RSA 2048 to 4096"
     )]
@@ -108,8 +111,8 @@ pub fn certified_key(
     })
 }
 
-/// Calls `parse` with the label and DER bytes of each PEM block, and collects the results. Fails if there are
-/// no results.
+/// Calls `parse` with the label and DER bytes of each PEM block, and collects the values that it returns.
+/// Fails if it returns none, with an error that names `kind`.
 fn parse_blocks<T>(
     text: &str,
     kind: &'static str,

@@ -6,7 +6,8 @@ use std::path::Path;
 
 use zeroize::Zeroizing;
 
-/// The maximum file size. It is large enough for a certificate revocation list with a million entries.
+/// The size of the largest file that can be read, in bytes. It is enough for a certificate revocation list
+/// with a million entries.
 const FILE_BYTES_MAX: u64 = 64 << 20;
 
 /// Reads a file as text, and strips its byte order mark.
@@ -17,8 +18,8 @@ pub fn read(path: &Path) -> io::Result<Zeroizing<String>> {
     decode(&read_bytes(path)?)
 }
 
-/// Reads a PEM file as text. Invalid UTF-8 is tolerated, because tools write comments between PEM blocks in
-/// any encoding.
+/// Reads a PEM file as text. Invalid UTF-8 is tolerated, because some tools write comments between the PEM
+/// blocks in other encodings.
 ///
 /// # Errors
 /// Fails if the file is unreadable or too large.

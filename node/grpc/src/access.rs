@@ -8,7 +8,8 @@ use tonic::Status;
 
 use super::status::Failure;
 
-/// A gRPC request that must be authorized before the service runs it.
+/// A gRPC request message that must be authorized against the client's grants before the request service runs
+/// it.
 pub(super) trait RequiresGrant {
     /// Authorizes this request for `caller`, and returns the permit that the service requires.
     ///
@@ -17,7 +18,8 @@ pub(super) trait RequiresGrant {
     fn permit(&self, caller: &Caller) -> Result<Permit<'static>, Failure>;
 }
 
-/// Ends a stream with `NOT_GRANTED` when the client's grant is removed. No message is sent after the removal.
+/// Wraps `messages` so that the stream ends with `NOT_GRANTED` when the client loses the grant behind
+/// `permit`. No message is sent after that.
 pub(super) fn end_when_grant_removed<T>(
     messages: impl Stream<Item = Result<T, Status>>,
     permit: Permit<'static>,
@@ -38,7 +40,8 @@ pub(super) fn end_when_grant_removed<T>(
 
 /// A response that may mention namespaces which the client is not allowed to see.
 pub(super) trait FilterByGrants: Sized {
-    /// Removes the namespaces for which the caller has no grant.
+    /// Removes from this response the namespaces for which the caller has no grant. The default
+    /// implementation removes nothing.
     fn filter_for_caller(self, _: &Caller) -> Self {
         self
     }
@@ -72,8 +75,9 @@ with_role! {
     "/sojourn.export.v1.ExportService/Import": export::v1::ImportRequest;
 }
 
-/// Implements `RequiresGrant` for requests that name no namespace. Any client with a grant may send them, and
-/// [`FilterByGrants`] filters the response.
+/// Implements `RequiresGrant` for requests that name no namespace. Any client with a grant may send such a
+/// request. If the response lists namespaces, [`FilterNamespacesByGrants`] removes those that the client may
+/// not see.
 macro_rules! without_role {
     ($($method:literal: $request:ty;)*) => {$(
         impl RequiresGrant for $request {

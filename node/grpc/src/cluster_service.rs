@@ -26,11 +26,13 @@ use super::keep_alive::keep_alive;
 use super::status::{Failure, Reason};
 use super::timeout;
 
-/// Describes which keys the node uses, for status responses. It contains no key material.
+/// Describes the node's disk encryption key and session ID hashing keys, for status responses. It contains no
+/// key material.
 #[derive(Clone)]
 pub(super) struct KeysInUse {
     pub(super) disk_key: pb::DiskKey,
-    /// The fingerprints of the node's ID keys. The key that is used for new sessions comes first.
+    /// The fingerprints of the keys with which the node hashes session IDs. The key for new sessions comes
+    /// first.
     pub(super) id_key_fingerprints: Vec<String>,
 }
 
@@ -83,8 +85,8 @@ impl ClusterServiceImpl {
         local_partitions.map(digest).collect()
     }
 
-    /// Estimates the total record size, in bytes, of each partition in `digests`. If a partition has too few
-    /// records in memory for an estimate, the average record size of the other partitions is used.
+    /// Estimates the total size of the records in each partition in `digests`, in bytes. If a partition has
+    /// too few records in memory for an estimate, uses the average record size of the other partitions.
     fn estimate_partition_bytes(&self, digests: &[pb::PartitionDigest]) -> Vec<u64> {
         let partition =
             |digest: &pb::PartitionDigest| Partition(u16::try_from(digest.partition).unwrap_or(u16::MAX));

@@ -28,7 +28,7 @@ pub(super) struct ExplainServiceImpl {
     handler: Arc<Handler>,
 }
 
-/// The result of asking one replica for a session's record.
+/// The result of querying one replica for a session's record.
 enum ReplicaResponse {
     Found(Bytes),
     NotFound,
@@ -86,8 +86,9 @@ impl ExplainServiceImpl {
 }
 
 impl Handler {
-    /// Returns a session's liveness, taking its principal's logouts and its namespace's policy into account.
-    /// If a logout outside the session's record ended it, also returns that write.
+    /// Returns whether a session is live, expired or revoked, taking its principal's logouts and its
+    /// namespace's policy into account. If the session was revoked through its principal or namespace,
+    /// returns that revocation too, as an entry for the write history.
     async fn effective_liveness(
         &self,
         target: Target,
@@ -107,7 +108,7 @@ impl Handler {
         })
     }
 
-    /// Locates the session with this ID, and fetches its record from every replica.
+    /// Finds the session key for the session ID `id`, and fetches the session's record from every replica.
     async fn locate_and_fetch(
         &self,
         permit: &Permit<'_>,
@@ -146,8 +147,8 @@ impl Handler {
         responses
     }
 
-    /// Reconstructs a session's write history from three sources: its merged state, its cached state from
-    /// before it ended, and the superseded writes in this node's log.
+    /// Reconstructs a session's write history from three sources: the merged state in `session`, the cached
+    /// state from just before the session ended, and the superseded writes in this node's replication log.
     async fn write_history(&self, target: Target, session: &Session) -> Vec<KnownWrite> {
         let decode = |state: &Bytes| Session::decode(state, &self.coordinator.decode_limits).ok();
         let before = self.coordinator.engine.final_state(&target.key).as_ref().and_then(decode);
@@ -164,7 +165,8 @@ impl Handler {
         writes
     }
 
-    /// Determines how to report a session that no replica returned, based on which replicas responded.
+    /// Decides which error to report if no replica has the session. The session is reported as not found only
+    /// if enough replicas responded.
     fn not_found_outcome(&self, target: Target, responses: &[(ReplicaId, ReplicaResponse)]) -> LookupMiss {
         let membership = self.coordinator.router.membership();
         let mut poll = ReplicaPoll::new(

@@ -12,7 +12,8 @@ use super::handler::Handler;
 use super::pipeline::{PipelineResponses, ProtoBatch};
 use super::stream_shutdown::StreamShutdown;
 
-/// Serves forwarded requests locally. A request is never forwarded a second time.
+/// Serves the requests that other nodes have forwarded to this node. A request is never forwarded a second
+/// time.
 pub(super) struct ForwardedRequestHandler {
     pub(super) handler: Arc<Handler>,
     pub(super) stream_shutdown: StreamShutdown,

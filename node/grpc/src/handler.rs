@@ -18,11 +18,11 @@ use tracing::Span;
 
 use super::convert::{self, DecodedRequest};
 
-/// The node components that all gRPC services share.
+/// Handles requests on behalf of all gRPC services, using the node components that they share.
 pub(super) struct Handler {
     pub(super) service: Arc<Service>,
-    /// The coordinator. It is used directly only for status, metrics, and requests that `service` has already
-    /// admitted.
+    /// Runs operations on this node's replicas. It bypasses access control, so it is used directly only for
+    /// status, metrics, and requests that `request_service` has already admitted.
     pub(super) coordinator: Arc<Coordinator>,
     pub(super) replication: Arc<Replication>,
     pub(super) message_bytes_max: usize,
@@ -55,8 +55,8 @@ impl Handler {
         self.access.caller(extensions.get::<PeerIdentity>())
     }
 
-    /// Returns a pipeline's limits: the target size of a response message in bytes, and the maximum number of
-    /// requests in flight.
+    /// Returns the limits for a `Pipeline` stream: the target size of a response message in bytes, and the
+    /// maximum number of requests in flight.
     pub(super) fn pipeline_limits(&self) -> (usize, usize) {
         let config = &self.coordinator.config;
         (config.pipeline_message_bytes, config.pipeline_calls_max)

@@ -16,10 +16,11 @@ use super::handler::Handler;
 /// The interval between checks of the disk's health.
 const DISK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Creates the gRPC health service, and spawns the task that updates it and `serving`.
+/// Creates the gRPC health service, and spawns a task that keeps the reported status and the `serving` flag
+/// up to date.
 ///
 /// The node as a whole (the empty service name) and the session service are healthy only if the node is
-/// ready, its disk is writable, and it has caught up.
+/// ready, can write to its disk, and has caught up with its peers.
 pub(super) fn start_health_service(
     handler: &Handler,
     serving: &Arc<Readiness>,

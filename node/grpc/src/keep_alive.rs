@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use futures::stream::{self, Stream, StreamExt};
 
-/// The longest time that a stream may be idle. Proxies close a stream after 15 to 60 idle seconds, even if
-/// its connection has other traffic.
+/// How long a stream may be idle before a keepalive message is sent. Proxies close a stream after 15 to 60
+/// idle seconds, even if its connection has other traffic.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Passes `messages` through, and inserts the result of `make_keepalive` whenever the stream has been idle

@@ -10,12 +10,13 @@ use sojourn_proto::cluster::v1 as pb;
 use super::cluster_service::{ClusterServiceImpl, encode_member};
 use super::status::{Failure, Reason};
 
-/// The part of a request's timeout that is reserved for the response, so that the client receives the error
-/// before it gives up. It also bounds the wait for a committed change to be applied locally.
+/// The time that is reserved at the end of a request's timeout, so that the client receives an error before
+/// it times out. The same duration limits the wait for this node to apply a committed membership change.
 const RESPONSE_MARGIN: Duration = Duration::from_millis(500);
 
 impl ClusterServiceImpl {
-    /// Returns what the requested change would do, without applying it.
+    /// Returns the effects of draining, returning, removing or reweighting nodes, such as partition moves,
+    /// without applying the change.
     pub(super) fn plan_change(&self, request: &pb::NodeChange) -> Result<pb::NodeChangePlan, Failure> {
         let membership = self.handler.coordinator.router.membership();
         let nodes = target_nodes(&membership, request)?;
@@ -103,7 +104,8 @@ impl ClusterServiceImpl {
             .collect()
     }
 
-    /// Counts the writes from `nodes` that this node knows it is missing.
+    /// Counts the writes that `nodes` accepted and that this node has not received, based on the gaps in
+    /// their sequence numbers.
     fn count_missing_entries(&self, nodes: &[Node]) -> u64 {
         let gaps = self.handler.coordinator.engine.gaps().into_iter();
         let matching_gaps = gaps.filter(|gap| nodes.iter().any(|node| node.replica == gap.origin.replica));

@@ -11,7 +11,7 @@ use sojourn_storage::store::Store;
 use super::handler::Handler;
 use super::status::Failure;
 
-/// The maximum number of records that one count scans.
+/// The maximum number of records that are scanned for one record count or session estimate.
 const SCANNED_RECORDS_MAX: usize = 4_096;
 
 /// The number of records that are read from the engine in one batch.
@@ -35,15 +35,16 @@ pub(super) struct RecordCounts {
 }
 
 impl Handler {
-    /// Returns the node's used and free disk space in bytes, or 0 and `None` respectively if a value is
-    /// unavailable. The query runs on a blocking thread, so it does not stall other tasks.
+    /// Returns the node's used and free disk space, in bytes. If unavailable, the used space is 0 and the
+    /// free space is `None`. The query runs on a blocking thread, so it does not stall other tasks.
     pub(super) async fn disk_usage(&self, store: &Arc<dyn Store>) -> (u64, Option<u64>) {
         let store = store.clone();
         let query = move || (store.disk_bytes().unwrap_or_default(), store.free_bytes().unwrap_or_default());
         self.coordinator.env.spawn.run_blocking(query).await.unwrap_or_default()
     }
 
-    /// Counts up to `SCANNED_RECORDS_MAX` records in `partition`, starting after the key `after`.
+    /// Counts up to `RECORDS_SCANNED_PER_COUNT_MAX` records in `partition` by namespace, starting after the
+    /// key `after`.
     ///
     /// # Errors
     /// Fails if the disk cannot be read or the clock cannot be trusted.
@@ -57,9 +58,9 @@ impl Handler {
 
     /// Returns the number of live sessions in the partitions that this node serves.
     ///
-    /// If there are more than [`SCANNED_RECORDS_MAX`] records, or scanning them exceeds
-    /// [`COUNT_TIME_BUDGET`], the result is extrapolated from the scanned records. They are an unbiased
-    /// sample, because keys are hashes.
+    /// If there are more than [`RECORDS_SCANNED_PER_COUNT_MAX`] records, or the scan takes longer than
+    /// [`SESSION_COUNT_TIME_BUDGET`], the result is extrapolated from the scanned records. Those records are
+    /// an unbiased sample, because keys are hashes.
     ///
     /// # Errors
     /// Fails if the disk cannot be read or the clock cannot be trusted.

@@ -58,9 +58,10 @@ pub struct ApiParts<'a> {
     pub env: Environment,
     /// The counters for request metrics.
     pub counters: Arc<Counters>,
-    /// Whether the node accepts requests. The API reads this flag.
+    /// The flag that says whether the node accepts requests. The API only reads it.
     pub readiness: Arc<Readiness>,
-    /// Set by the health service to whether the node is ready, has caught up and can write to its disk.
+    /// The flag in which the health service reports whether the node is ready, has caught up with its peers
+    /// and can write to its disk.
     pub serving: Arc<Readiness>,
     /// The signals that close streams during shutdown.
     pub endings: StreamShutdown,
@@ -72,7 +73,8 @@ pub struct ApiParts<'a> {
     pub tls: NodeTls,
     /// The node's configuration, which provides the request limits.
     pub config: &'a Config,
-    /// The process's logging handle, if it has set up logging.
+    /// The handle for changing the log filter at runtime, or `None` if the process has not set up Sojourn's
+    /// logging.
     pub logs: Option<Arc<Logs>>,
     /// The number of CPU cores available to the process, or 0 if unknown.
     pub cores: u32,
@@ -161,7 +163,8 @@ impl Api {
         self.handler.coordinator.wait_until_idle().await;
     }
 
-    /// Waits until all request streams have closed, which they do once the node starts to shut down.
+    /// Waits until all `Pipeline` request streams have closed. The streams start to close when the node
+    /// begins to shut down.
     pub async fn wait_for_streams_to_close(&self) {
         self.stream_shutdown.wait_for_streams().await;
     }
@@ -175,7 +178,7 @@ impl Api {
         Metrics { handler, store, tls }
     }
 
-    /// Returns the request service, which the Redis front end also uses.
+    /// Returns the request service, which the gRPC and Redis front ends share.
     #[must_use]
     pub fn service(&self) -> &Arc<Service> {
         &self.handler.service
@@ -190,7 +193,7 @@ impl Api {
         })
     }
 
-    /// Returns the cluster and explain services, which the console calls in-process.
+    /// Returns routes for `ClusterService` and `ExplainService`, which the web console calls in-process.
     #[must_use]
     pub fn console_routes(&self) -> Routes {
         Routes::new(self.cluster_service())
@@ -254,8 +257,8 @@ impl Api {
     }
 }
 
-/// Returns which key encrypts the disk. The configuration is enough to determine this, because the node does
-/// not start with the wrong key.
+/// Returns which key encrypts the disk, according to the configuration. The configuration is reliable,
+/// because a node does not start if it has the wrong disk key.
 fn disk_key_kind(keys: &KeyFiles) -> DiskKey {
     let is_set = |file: &Path| !file.as_os_str().is_empty();
     match (is_set(&keys.disk_key_file), is_set(&keys.previous_disk_key_file)) {

@@ -13,8 +13,9 @@ use tonic::Status;
 
 use super::status::{Failure, Reason};
 
-/// How long a client may go without reading, for example while a person pages through events. A stream that
-/// produces no messages for this long would be closed too.
+/// How long a stream may go without being polled before it is closed as stalled. It is long enough for a
+/// person who pages through events. A stream that produces no messages is not polled either, so idle streams
+/// need keepalive messages.
 const STALL_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// A stream that is shared between its reader and the task that detects a stall.

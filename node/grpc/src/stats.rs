@@ -11,8 +11,8 @@ use sojourn_storage::engine::EngineStats;
 use super::handler::Handler;
 
 impl Handler {
-    /// Returns the revocation lag for each region, as the maximum over this node's partitions. A region's lag
-    /// is `None` if it is unknown for any partition.
+    /// Returns how far this node may be behind on each region's revocations, as the maximum over its
+    /// partitions. A region's lag is `None` if it is unknown for any partition.
     pub(super) fn revocation_lag_by_region(&self) -> BTreeMap<String, Option<Duration>> {
         let now = self.coordinator.env.clock.monotonic();
         let count = u16::try_from(self.coordinator.partition_count).unwrap_or(u16::MAX);

@@ -10,10 +10,11 @@ use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use tokio_util::task::TaskTracker;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
-/// How long a stream must be idle before a stopping node closes it.
+/// How long a stream must be idle before a node that is shutting down closes it.
 ///
-/// After a rejection, clients back off for longer than this (the `retry_after_ms` of `NOT_READY`), and their
-/// earlier requests have arrived by then. The close therefore does not race with a request in transit.
+/// A client that receives `NOT_READY` backs off for longer than this (`retry_after_ms`), and the requests
+/// that it sent earlier arrive within this time. Closing the stream therefore does not race with a request in
+/// transit.
 const QUIET_PERIOD: Duration = Duration::from_millis(250);
 
 /// The shutdown signals that all request streams of a node share.
@@ -46,7 +47,7 @@ impl StreamShutdown {
     }
 }
 
-/// Tells one request stream when to close during shutdown.
+/// Signals to one request stream when it should close during shutdown.
 pub(super) struct ShutdownListener {
     stopping: Pin<Box<WaitForCancellationFutureOwned>>,
     closing: Pin<Box<WaitForCancellationFutureOwned>>,
@@ -55,7 +56,8 @@ pub(super) struct ShutdownListener {
 }
 
 impl ShutdownListener {
-    /// Restarts the quiet period. Call this whenever a request arrives.
+    /// Restarts the idle time after which the stream closes during shutdown. Call this whenever a request
+    /// arrives.
     pub(super) fn reset_quiet_timer(&mut self) {
         self.quiet_timer = None;
     }

@@ -21,10 +21,11 @@ use super::token_service::TokenServiceImpl;
 
 /// The reason that is recorded when a session is revoked through `/revoke`.
 const REVOKE_REASON: &str = "token_revoked";
-/// The maximum number of namespaces that are searched for a refresh token.
+/// The maximum number of namespaces that are searched for a refresh token's session, if the revocation
+/// request names no namespace.
 const SEARCHED_NAMESPACES_MAX: usize = 64;
 
-/// A client's name and password.
+/// The name and password with which an HTTP client authenticates.
 pub struct Credentials {
     /// The client's name.
     pub client: String,
@@ -50,7 +51,8 @@ pub enum TokenEndpointError {
     NotGranted,
     /// The request has an invalid field, such as a malformed namespace name.
     Invalid,
-    /// A refresh token was not found, but it may be in a namespace that was not searched.
+    /// The request must name a namespace. The refresh token's session was not found, but not every namespace
+    /// could be searched.
     NamespaceNeeded,
     /// The request cannot be completed at the moment, and can be retried.
     Failed(Failure),
@@ -195,7 +197,8 @@ impl TokenEndpoints {
         self.tokens.verify(token, self.handler.coordinator.env.clock.wall_ms())
     }
 
-    /// Authenticates a client. `candidates` are the possible interpretations of the credentials that it sent.
+    /// Authenticates an HTTP client at the address `from`. `candidates` are the possible decodings of the
+    /// credentials that it sent, and one correct candidate is enough.
     pub async fn authenticate(
         &self,
         from: SocketAddr,

@@ -23,7 +23,7 @@ use super::timeout;
 const LIFETIME_MS_DEFAULT: u64 = 300_000;
 const LIFETIME_MS_MAX: u64 = 3_600_000;
 const AUDIENCE_BYTES_MAX: usize = 256;
-/// The length of a thumbprint, which is a SHA-256 hash in unpadded base64url.
+/// The length of a key or certificate thumbprint, which is a SHA-256 hash in unpadded base64url.
 const THUMBPRINT_BYTES: usize = 43;
 
 /// The implementation of the gRPC `TokenService`.
@@ -86,7 +86,8 @@ impl TokenServiceImpl {
         self.run_and_sign(permit, &mint, Operation::Rotate(rotate), timeout).await
     }
 
-    /// Runs an operation that returns the session, and then signs an access token for the session's login.
+    /// Runs a read or rotate operation on the session, and then signs an access token for the session's
+    /// login.
     async fn run_and_sign(
         &self,
         permit: &Permit<'_>,
@@ -168,8 +169,8 @@ impl TokenServiceImpl {
     }
 }
 
-/// Returns the key and certificate bindings that a request asks for. Each item is the request field's name,
-/// the key in the `cnf` claim, and the thumbprint.
+/// Returns the key and certificate to which the requested token must be bound, if any. Each item contains the
+/// name of the request field, the member name in the token's `cnf` claim, and the thumbprint.
 fn token_bindings(request: &pb::MintRequest) -> impl Iterator<Item = (&'static str, &'static str, &String)> {
     let all = [
         ("key_thumbprint", "jkt", &request.key_thumbprint),
@@ -195,8 +196,8 @@ fn validate_mint_request(request: &pb::MintRequest) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Implements `TokenService`. Every method obtains a permit, parses the timeout and then evaluates the given
-/// expression.
+/// Implements `TokenService`. Each generated method authorizes the request, parses its timeout, and then
+/// awaits the expression that the macro call gives for that method.
 macro_rules! unary {
     ($($method:ident: $request:ident -> $response:ident by |$self:ident, $permit:ident, $message:ident, $timeout:ident| $call:expr;)*) => {
         #[tonic::async_trait]

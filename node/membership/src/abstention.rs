@@ -9,13 +9,15 @@ use super::MembershipHandle;
 use super::core::MembershipCore;
 use super::raft_types::LogId;
 
-/// The longest time that a node stays out of elections. The limit is needed because a node cannot catch up
-/// without a leader, and if most voters were restored, they must elect one among themselves.
+/// The longest time that a node stays out of Raft elections after it was restored from an old disk snapshot.
+/// Without a limit, a cluster in which most voters were restored could never elect a leader, and the nodes
+/// need a leader to catch up.
 const ABSTENTION_MAX: Duration = Duration::from_secs(60);
 
 impl MembershipHandle {
-    /// Keeps this node out of elections until its Raft log has all committed entries, or for at most one
-    /// minute.
+    /// Keeps this node out of Raft elections until its log has all committed entries, or for at most one
+    /// minute. A node that was restored from an old disk snapshot needs this, because its vote could elect a
+    /// leader that lacks a committed change.
     pub fn abstain_until_caught_up(&self) {
         let core = &self.core;
         *core.abstains_until.lock() = core.env.clock.monotonic() + ABSTENTION_MAX;
@@ -33,8 +35,8 @@ impl MembershipCore {
         self.env.clock.monotonic() < *self.abstains_until.lock()
     }
 
-    /// Resumes taking part in elections if this node has applied the log up to `committed`, the leader's
-    /// commit index.
+    /// Lets this node take part in Raft elections again if it has applied the log up to `committed`, which is
+    /// the leader's commit index.
     pub(super) fn end_abstention_if_caught_up(&self, committed: Option<LogId>) {
         if self.is_abstaining()
             && committed.is_some()

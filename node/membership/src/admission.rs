@@ -6,8 +6,8 @@ use sojourn_base::transport::RemovedNodes;
 use super::{Membership, NodeState};
 
 impl Membership {
-    /// Returns whether the newest node with this name and region was removed. Returns `false` if no such node
-    /// has ever existed.
+    /// Returns whether the node with this name and region was removed from the cluster. If the name was
+    /// reused, only the node that joined last counts. Returns `false` if no such node has ever joined.
     #[must_use]
     pub fn is_name_removed(&self, name: &str, region: &str) -> bool {
         let mut matching = self.nodes.values().filter(|node| node.name == name && node.region == region);

@@ -9,8 +9,8 @@ use sojourn_model::session::rename::FOREIGN_REPLICA_MIN;
 
 use super::{Node, NodeState};
 
-/// The highest replica ID that the cluster assigns. Higher IDs are reserved for writes that come from other
-/// clusters.
+/// The highest replica ID that the cluster assigns to a node. Higher IDs are reserved to identify writers in
+/// other clusters.
 pub const REPLICA_ID_MAX: u16 = FOREIGN_REPLICA_MIN - 1;
 
 /// A node that requests to join the cluster.
@@ -22,75 +22,78 @@ pub struct JoinCandidate {
     pub region: String,
     /// The `host:port` address that the node advertises.
     pub address: String,
-    /// The node's relative share of its region's partitions. At least 1.
+    /// The node's share of the partitions, relative to the other nodes in its region. At least 1.
     pub weight: u32,
     /// The node's availability zone, or empty if it has none.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub zone: String,
     /// The random 16-byte ID of the node's data directory, in hexadecimal.
     pub store_id: String,
-    /// Whether to keep the weight that the cluster has stored for this node, instead of using `weight`.
+    /// Whether to keep the partition weight that the cluster has stored for this node, instead of using
+    /// `weight`.
     ///
-    /// This is true if the configured weight is unchanged since the node last announced it, so that a restart
-    /// does not undo an operator's change. The flag never enters the Raft log; see
-    /// [`Change::with_resolved_weight`].
+    /// The node sets this flag if its configured weight has not changed since it last reported that weight. A
+    /// restart then does not undo a weight that an operator has set at runtime.
+    /// [`Change::with_resolved_weight`] clears the flag before the change is written to the Raft log.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub keeps_weight: bool,
 }
 
-/// A change to the cluster state. Every change is idempotent.
+/// A change to the cluster membership, which is committed through Raft. Every change is idempotent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Change {
-    /// Bootstraps the cluster with its first node, which becomes active immediately.
+    /// Creates (bootstraps) a new cluster with its first node, which becomes active immediately.
     Found {
         /// The ID of the new cluster.
         cluster_id: String,
-        /// The number of partitions, which can never change.
+        /// The number of partitions (shards) in the new cluster. It cannot be changed later.
         partition_count: u32,
         /// The number of replicas of each partition in each region.
         replicas_per_region: u32,
         /// The first node, which gets replica ID 1.
         node: JoinCandidate,
     },
-    /// Adds a node to the cluster. A node that joins again with the same name and store ID keeps its replica
-    /// ID.
+    /// Adds a node to the cluster. A node that joins again with the same name and data directory keeps its
+    /// replica ID.
     Join(JoinCandidate),
-    /// Adds a joining node to the layout, once it has caught up with the Raft log.
+    /// Makes a joining node active, so that partitions are assigned to it. The leader proposes this change
+    /// once the node has caught up with the Raft log.
     Activate {
         /// The node to activate.
         replica: ReplicaId,
     },
-    /// Updates a node's address and weight.
+    /// Updates a node's address, and the weight that determines its share of the partitions.
     SetAddress {
         /// The node to update.
         replica: ReplicaId,
         /// The node's new address, as `host:port`.
         address: String,
-        /// The node's new weight. At least 1.
+        /// The node's new share of the partitions, relative to the other nodes in its region. At least 1.
         weight: u32,
     },
     /// Drains, reactivates or removes a node at an operator's request.
     SetState {
         /// The node whose state changes.
         replica: ReplicaId,
-        /// The new state: draining, active or removed. See [`Refusal::NotAllowed`] for invalid transitions.
+        /// The node's new state: draining, active or removed. An invalid transition is rejected with
+        /// [`Refusal::NotAllowed`].
         state: NodeState,
     },
-    /// Reports that a node has all the data that the next layout assigns to it. The report is ignored if
-    /// `layout_version` is not the next layout's version.
+    /// Reports, during rebalancing, that a node has received the data of all partitions that it will store
+    /// afterward. The report is ignored if the target assignment has changed since version `layout_version`.
     Synced {
-        /// The node that has finished syncing.
+        /// The node that has received the data of its new partitions.
         replica: ReplicaId,
-        /// The version of the layout that the node has synced.
+        /// The version of the partition assignment (layout) for which the node has received all data.
         layout_version: u64,
     },
 }
 
 impl Change {
-    /// Returns the change in the form that is written to the Raft log. A join with `keeps_weight` gets the
-    /// node's current weight instead of the flag, so that nodes of every release apply the change
-    /// identically.
+    /// Returns the change in the form that is written to the Raft log. If the change is a join with
+    /// `keeps_weight` set, the node's stored weight is copied into the change and the flag is cleared. Older
+    /// releases do not know the flag, and would otherwise apply the change differently.
     #[must_use]
     pub fn with_resolved_weight(&self, nodes: &BTreeMap<ReplicaId, Node>) -> Self {
         let Self::Join(candidate) = self else { return self.clone() };
@@ -108,7 +111,7 @@ impl Change {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ChangeOutcome {
-    /// The node is a member of the cluster.
+    /// The join or bootstrap succeeded, and the node is now a member of the cluster.
     Joined {
         /// The node's replica ID.
         replica: ReplicaId,
@@ -123,7 +126,7 @@ pub enum ChangeOutcome {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[serde(rename_all = "snake_case")]
 pub enum Refusal {
-    /// The cluster has already been bootstrapped.
+    /// A node tried to bootstrap a cluster that already exists.
     #[error("the cluster has already been bootstrapped as {cluster_id:?}")]
     AlreadyFounded {
         /// The ID of the existing cluster.
@@ -144,31 +147,32 @@ pub enum Refusal {
     NameTaken {
         /// The requested node name.
         name: String,
-        /// The member that has the name.
+        /// The replica ID of the member that already uses the name.
         replica: ReplicaId,
     },
-    /// The node's cluster key differs from the cluster's key, so the node could not look up any session.
+    /// The joining node has a different cluster key (shared secret) than the cluster. It could not find any
+    /// session, because sessions are stored under hashes that depend on that key.
     #[error(
         "WRONG_CLUSTER_KEY: the node's cluster key has fingerprint {node}, but the cluster's key has \
          {cluster}; keys.cluster_key_file must contain the same key on all nodes"
     )]
     WrongClusterKey {
-        /// The fingerprint of the node's key.
+        /// The fingerprint of the joining node's cluster key.
         node: KeyFingerprint,
-        /// The fingerprint of the cluster's key.
+        /// The fingerprint of the key that the cluster's members use.
         cluster: KeyFingerprint,
     },
-    /// The data directory belongs to a member with a different name or region.
+    /// The joining node's data directory already belongs to a member with a different name or region.
     #[error(
         "this data directory belongs to replica {replica} (node {name:?} in region {region:?}) and cannot be \
          used by another node"
     )]
     DiskTaken {
-        /// The member that owns the data directory.
+        /// The replica ID of the member that the data directory belongs to.
         replica: ReplicaId,
-        /// The owning member's name.
+        /// The name of the member that the data directory belongs to.
         name: String,
-        /// The owning member's region.
+        /// The region of the member that the data directory belongs to.
         region: String,
     },
     /// The node was permanently removed from the cluster.
@@ -185,13 +189,14 @@ pub enum Refusal {
         /// The replica ID that was not found.
         replica: ReplicaId,
     },
-    /// The requested state transition is not allowed.
+    /// The node cannot change from its current state to the requested state. A node can only switch between
+    /// active and draining, or be removed.
     #[error(
         "replica {replica} cannot change from {from:?} to {to:?}: a node can only switch between active and \
          draining, or be removed"
     )]
     NotAllowed {
-        /// The node whose state was to change.
+        /// The node for which the state change was requested.
         replica: ReplicaId,
         /// The node's current state.
         from: NodeState,
@@ -201,10 +206,10 @@ pub enum Refusal {
     /// The change would leave the cluster without an active node.
     #[error("replica {replica} is the last active node and cannot be drained or removed")]
     LastActive {
-        /// The last active node.
+        /// The replica ID of the cluster's only active node.
         replica: ReplicaId,
     },
-    /// All 32,767 replica IDs have been assigned.
+    /// No more nodes can join, because all 32,767 replica IDs have been assigned and IDs are never reused.
     #[error("no replica IDs are left: all {REPLICA_ID_MAX} have been used, and IDs are never reused")]
     IdsExhausted,
     /// A value in the change is invalid.

@@ -12,8 +12,8 @@ use sojourn_model::session::ReplicaId;
 use super::{Membership, MembershipError, Node, NodeState};
 
 impl Membership {
-    /// Returns the fingerprint of the key that a majority of the active nodes have announced, or `None` if
-    /// there is no such key.
+    /// Returns the fingerprint of the cluster key (shared secret) that a majority of the active nodes report
+    /// using. Returns `None` if no key has a majority.
     #[must_use]
     pub fn cluster_key(&self) -> Option<KeyFingerprint> {
         let active = self.nodes.values().filter(|node| node.state == NodeState::Active);
@@ -27,8 +27,9 @@ impl Membership {
         announced.iter().copied().find(|key| 2 * nodes_with_key(key) > active_count)
     }
 
-    /// Returns the fingerprints of the node's key and the cluster's key, in that order, if they are known to
-    /// differ.
+    /// Checks whether a node uses a different cluster key than the majority of the active nodes. If so,
+    /// returns the fingerprints of the node's key and of the majority's key, in that order. Returns `None` if
+    /// the keys match or either is unknown.
     #[must_use]
     pub fn key_mismatch(&self, replica: ReplicaId) -> Option<(KeyFingerprint, KeyFingerprint)> {
         let node_key = *self.keys.get(&replica)?;
@@ -50,8 +51,8 @@ impl Membership {
         mismatches.filter_map(|(replica, peer_key)| Some((self.nodes.get(replica)?, *peer_key)))
     }
 
-    /// Returns an error if `local_replica` is still joining and has the wrong cluster key. Such a node must
-    /// not enter the layout.
+    /// Returns an error if `local_replica` is still joining, and its cluster key differs from the majority's
+    /// key. Such a node must not be assigned partitions, because it could not find any session.
     pub(super) fn joining_key_error(
         &self,
         local_replica: ReplicaId,

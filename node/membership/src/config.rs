@@ -22,35 +22,38 @@ pub struct LocalNode {
     pub weight: u32,
     /// The node's availability zone, or empty if it has none.
     pub zone: String,
-    /// Whether this node creates the cluster if its disk is empty and it finds no existing cluster.
+    /// Whether this node creates a new cluster if its data directory is empty and it finds no existing
+    /// cluster.
     pub bootstrap: bool,
-    /// How long a bootstrap node looks for an existing cluster before it creates one even though too few
-    /// seeds have responded. With `None`, the node never bootstraps without those responses.
+    /// How long this node looks for an existing cluster before it bootstraps a new one without confirmation.
+    /// Normally, a majority of the seed nodes must first confirm that no cluster exists. With `None`, that
+    /// confirmation is always required.
     pub bootstrap_wait: Option<Duration>,
-    /// The `host:port` addresses of the nodes to contact in order to join.
+    /// The `host:port` addresses of the seed nodes, which this node contacts in order to join the cluster.
     pub seeds: Vec<String>,
-    /// The fingerprint of this node's cluster key. With `None`, the node neither announces nor compares its
-    /// key.
+    /// The fingerprint of this node's cluster key, which nodes compare to detect a misconfigured key. With
+    /// `None`, this node does not take part in that comparison.
     pub key_fingerprint: Option<KeyFingerprint>,
     /// The path of the cluster key file, for error messages.
     pub key_file: String,
 }
 
-/// The maximum weight of a node.
+/// The maximum weight of a node. The weight sets a node's share of the partitions in its region.
 pub const WEIGHT_MAX: u32 = 1000;
 
 /// The Raft and membership tuning settings, and the partition settings for a new cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct MembershipConfig {
-    /// The leader's heartbeat interval, which is also the timeout for Raft requests. Must exceed the longest
-    /// round-trip time between regions. Defaults to 500 ms.
+    /// The interval between the Raft leader's heartbeats, which is also the timeout for Raft requests. It
+    /// must therefore exceed the longest round-trip time between regions. Defaults to 500 ms.
     pub heartbeat_ms: u64,
-    /// The minimum election timeout. Must exceed `heartbeat_ms`. Defaults to 1,500 ms.
+    /// The minimum Raft election timeout. Must exceed `heartbeat_ms`. Defaults to 1,500 ms.
     pub election_timeout_ms_min: u64,
-    /// The maximum election timeout. Must exceed the minimum. Defaults to 3,000 ms.
+    /// The maximum Raft election timeout. Must exceed `election_timeout_ms_min`. Defaults to 3,000 ms.
     pub election_timeout_ms_max: u64,
-    /// The maximum number of Raft voters: 1, 3, 5 (the default) or 7. All other nodes are learners.
+    /// The maximum number of Raft voters: 1, 3, 5 (the default) or 7. All other nodes are learners, which
+    /// receive the Raft log but do not vote.
     pub voters_max: u32,
     /// How long a starting node tries to join its cluster. Defaults to 60,000 ms.
     pub join_timeout_ms: u64,
@@ -58,10 +61,11 @@ pub struct MembershipConfig {
     pub propose_timeout_ms: u64,
     /// The timeout for one request to another node. Defaults to 3,000 ms.
     pub call_timeout_ms: u64,
-    /// The maximum backoff between attempts to join or to propose a change. Defaults to 1,000 ms.
+    /// The maximum backoff between two attempts to join the cluster or to propose a membership change.
+    /// Defaults to 1,000 ms.
     pub retry_pause_ms_max: u64,
-    /// How often the leader checks that Raft's voters and learners match the cluster state. Defaults to 1,000
-    /// ms.
+    /// How often the Raft leader checks whether it must add, promote or remove Raft members to match the
+    /// cluster's list of nodes. Defaults to 1,000 ms.
     pub reconcile_interval_ms: u64,
     /// The number of Raft log entries between snapshots. Defaults to 64.
     pub snapshot_entries: u64,
@@ -135,12 +139,12 @@ impl MembershipConfig {
 }
 
 impl LocalNode {
-    /// Returns the seed addresses, excluding this node's own address.
+    /// Returns the addresses of the configured seed nodes, excluding this node's own address.
     pub(super) fn other_seeds(&self) -> impl Iterator<Item = &String> {
         self.seeds.iter().filter(|seed| **seed != self.advertise)
     }
 
-    /// Checks that the identity settings are present and in range.
+    /// Checks that the cluster ID, name and region are not empty, and that the address and weight are valid.
     ///
     /// # Errors
     /// Returns an error that names the invalid setting and its allowed values.

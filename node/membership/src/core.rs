@@ -30,7 +30,7 @@ pub(super) struct MembershipCore {
     pub(super) peers: PeerClients,
     pub(super) address_exchange: AddressExchange,
     pub(super) view: MembershipWatch,
-    /// The committed cluster state, as far as this node has applied the Raft log.
+    /// The cluster state after the last committed Raft log entry that this node has applied.
     pub(super) committed_state: watch::Receiver<Arc<ClusterState>>,
     pub(super) fatal_error: Arc<FatalErrorSender>,
     pub(super) env: Environment,
@@ -39,7 +39,8 @@ pub(super) struct MembershipCore {
     pub(super) peer_verifier: PeerVerifier,
     /// The monotonic time at which this node last received a request from a Raft leader.
     pub(super) last_leader_contact_at: Mutex<Duration>,
-    /// The monotonic time until which this node stays out of elections. See the `abstention` module.
+    /// The monotonic time until which this node stays out of Raft elections, because it was restored from an
+    /// old disk snapshot. Zero if the node has not been restored or has caught up.
     pub(super) abstains_until: Mutex<Duration>,
 }
 
@@ -50,8 +51,8 @@ enum LocalProposalResult {
 }
 
 impl MembershipCore {
-    /// Commits a change, forwarding it to the leader if necessary. Retries transient errors until `timeout`
-    /// expires.
+    /// Commits a membership change through Raft, and forwards it to the leader if necessary. Retries after
+    /// transient errors until `timeout` expires.
     pub(super) async fn propose_within(
         &self,
         timeout: Duration,
@@ -74,12 +75,12 @@ impl MembershipCore {
         }
     }
 
-    /// Returns whether the node's cluster key allows it to be part of the layout. Only joining nodes are
-    /// checked.
+    /// Returns whether the cluster key of `replica` is acceptable, so that the node may be assigned
+    /// partitions. Nodes that are not joining always pass.
     ///
-    /// A joining node passes once it has exchanged announcements with this node, unless its key is known to
-    /// be wrong. The check is needed because the node may have joined through an earlier release that does
-    /// not compare keys.
+    /// A joining node passes once it has exchanged addresses and key fingerprints with this node, unless its
+    /// key is known to be wrong. The check is needed because the node that admitted it may run an earlier
+    /// release, which does not compare keys.
     pub(super) fn passes_key_check(&self, view: &Membership, replica: ReplicaId) -> bool {
         let is_joining = view.nodes.get(&replica).is_some_and(|node| node.state == NodeState::Joining);
         !is_joining || self.address_exchange.has_contacted(replica) && view.key_mismatch(replica).is_none()
@@ -98,8 +99,8 @@ impl MembershipCore {
         }
     }
 
-    /// Commits a change if this node is the leader. Unlike `propose_within`, this never forwards or retries
-    /// the change.
+    /// Commits a membership change if this node is the Raft leader, and fails otherwise. The change is never
+    /// forwarded or retried.
     pub(super) async fn propose_as_leader(&self, change: &Change) -> Result<ChangeOutcome, MembershipError> {
         let timeout = Duration::from_millis(self.config.call_timeout_ms);
         match self.propose_locally(change, timeout).await? {

@@ -9,8 +9,8 @@ use sojourn_storage::store::keys::{RaftKey, StoreKey, frame, unframe};
 use sojourn_storage::store::{Batch, Store, StoreError, Tree};
 use tokio::sync::watch;
 
-/// A handle that runs store operations without blocking other tasks. Clones share the same store and failure
-/// state.
+/// A handle for asynchronous access to the membership data in the node's key-value store. Clones share the
+/// same store, and all of them see the first disk error.
 #[derive(Clone)]
 pub struct Disk {
     store: Arc<dyn Store>,
@@ -25,8 +25,8 @@ impl Disk {
         Self { store, spawn, first_failure: Arc::default() }
     }
 
-    /// Waits until any operation on this disk, including a read, fails with a disk error, and returns that
-    /// error. A corrupt value does not count as a disk error.
+    /// Waits until a read or write through this handle or one of its clones fails with a disk error, and
+    /// returns that error. A corrupt value does not count as a disk error.
     pub(super) async fn wait_for_failure(&self) -> StoreError {
         let mut failure = self.first_failure.subscribe();
         loop {
@@ -38,8 +38,8 @@ impl Disk {
         }
     }
 
-    /// Runs `work` on the store without blocking other tasks, and records the first disk error for
-    /// `wait_for_failure`.
+    /// Runs the blocking function `work` on the store without stalling other tasks. If it fails with a disk
+    /// error, wakes the callers of `wait_for_failure`.
     pub(super) async fn run<T: Send + 'static>(
         &self,
         work: impl FnOnce(&dyn Store) -> Result<T, StoreError> + Send + 'static,
@@ -64,7 +64,8 @@ impl Disk {
         self.spawn.run_blocking(work).await.unwrap_or_else(|| Err(shutdown_error()))
     }
 
-    /// Reads and decodes the value stored under a Raft key.
+    /// Reads and decodes one value of the persistent Raft state, such as the vote. Returns `None` if `key` is
+    /// not stored.
     pub(super) async fn read<T: DeserializeOwned + Send + 'static>(
         &self,
         key: RaftKey,
@@ -72,7 +73,7 @@ impl Disk {
         self.run(move |store| read(store, key)).await
     }
 
-    /// Applies a batch and syncs it to disk.
+    /// Applies a batch of writes to the store, and syncs them to disk.
     pub(super) async fn write(&self, batch: Batch) -> Result<(), StoreError> {
         let work = move |store: &dyn Store| {
             store.apply(batch)?;
@@ -82,18 +83,20 @@ impl Disk {
     }
 }
 
-/// Reads and decodes the value stored under a Raft key. Blocks on the store.
+/// Reads and decodes one value of the persistent Raft state, such as the vote. This function blocks the
+/// calling thread.
 pub(super) fn read<T: DeserializeOwned>(store: &dyn Store, key: RaftKey) -> Result<Option<T>, StoreError> {
     store.get(Tree::Raft, &key.encode())?.map(|value| decode_stored_value(&value)).transpose()
 }
 
-/// Encodes `value` and adds it to `batch` under a Raft key.
+/// Encodes one value of the persistent Raft state, and adds a write of that value to `batch`.
 pub(super) fn put(batch: &mut Batch, key: RaftKey, value: &impl Serialize) -> Result<(), StoreError> {
     batch.put(Tree::Raft, key.encode(), frame(&encode(value)?));
     Ok(())
 }
 
-/// Decodes a stored value after removing its framing.
+/// Checks and strips the format version byte of a value that was read from disk, and decodes the JSON that
+/// follows it.
 pub(super) fn decode_stored_value<T: DeserializeOwned>(value: &[u8]) -> Result<T, StoreError> {
     decode(unframe("the membership state", value)?)
 }

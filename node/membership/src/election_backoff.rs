@@ -11,8 +11,8 @@ use sojourn_base::env::Rng;
 
 use super::core::MembershipCore;
 
-/// Disables elections for a random time whenever this node becomes a candidate. Runs until the node shuts
-/// down.
+/// Prevents repeated split votes: each time this node becomes a Raft candidate, waits for a random time
+/// before the node may start another election. Runs until the node shuts down.
 pub(super) async fn run(core: Arc<MembershipCore>) {
     let mut metrics = core.raft.metrics();
     let mut last_candidate_term = 0;

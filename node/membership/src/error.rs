@@ -6,7 +6,8 @@ use sojourn_storage::store::StoreError;
 
 use super::{NodeState, Refusal};
 
-/// A membership error. It affects sessions only if it means that the node must stop.
+/// An error in starting the node, joining the cluster or changing the membership. Session requests are
+/// unaffected, unless the error forces the node to stop.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum MembershipError {
     /// A configuration setting is invalid.
@@ -23,11 +24,12 @@ pub enum MembershipError {
          use the correct directory, or an empty one to join as a new node"
     )]
     ForeignDisk {
-        /// The identifier that differs: `"cluster"` or `"node"`.
+        /// Which identifier differs between the data directory and the configuration: `"cluster"` for the
+        /// cluster ID, or `"node"` for the node name.
         what: &'static str,
-        /// The value that is stored in the data directory.
+        /// The cluster ID or node name that is stored in the data directory.
         on_disk: String,
-        /// The value in the configuration.
+        /// The cluster ID or node name in the configuration.
         configured: String,
     },
     /// This node was permanently removed from the cluster.
@@ -45,14 +47,14 @@ pub enum MembershipError {
          {theirs}; {key_file} (keys.cluster_key_file) must contain the same key as on the other nodes"
     )]
     WrongClusterKey {
-        /// The fingerprint of this node's key.
+        /// The fingerprint of this node's cluster key.
         ours: KeyFingerprint,
-        /// The fingerprint of the cluster's key.
+        /// The fingerprint of the cluster key that the other nodes use.
         theirs: KeyFingerprint,
         /// The path of this node's cluster key file.
         key_file: String,
     },
-    /// The data directory was written with a different cluster key.
+    /// The data directory was written with a different cluster key than the one that is configured now.
     #[error(
         "WRONG_CLUSTER_KEY: the data directory was written with a cluster key that has fingerprint \
          {on_disk}, but the key in {key_file} (keys.cluster_key_file) has {ours}; use the same key as the \
@@ -67,7 +69,8 @@ pub enum MembershipError {
         /// The path of this node's cluster key file.
         key_file: String,
     },
-    /// The bootstrap node's data directory is empty, but its cluster already exists.
+    /// This node's data directory is empty, but its cluster already exists and the node knows no member's
+    /// address through which to rejoin. The node has probably lost its data.
     #[error(
         "cluster {cluster_id:?} already exists{}, but the data directory of node {name:?} is empty; if its \
          data was lost, run `sojourn node replace {name}` on another node, list other nodes in node.seeds, \
@@ -92,7 +95,7 @@ pub enum MembershipError {
     FoundedTwice {
         /// This node's name.
         name: String,
-        /// The cluster ID that both clusters use.
+        /// The cluster ID, which the original cluster and the duplicate cluster share.
         cluster_id: String,
         /// The name of the original cluster's member that contacted this node.
         member: String,
@@ -100,10 +103,10 @@ pub enum MembershipError {
     /// The contacted node belongs to a different cluster.
     #[error("{detail}")]
     WrongCluster {
-        /// The peer's error message, which names both clusters.
+        /// The contacted node's error message, which includes its own cluster ID and the requested one.
         detail: String,
     },
-    /// The change violates the cluster's membership rules.
+    /// The cluster rejected a membership change, for the contained reason.
     #[error(transparent)]
     Refused(#[from] Refusal),
     /// Another node rejected the request, and a retry will not help.
@@ -114,10 +117,11 @@ pub enum MembershipError {
         /// The error message from the rejecting node.
         detail: String,
     },
-    /// No Raft leader is reachable. As far as this node knows, the change was not applied.
+    /// No Raft leader confirmed the membership change, for example because a majority of the voters is
+    /// unreachable. If the request timed out, the change may still be committed later.
     #[error("cannot change the membership because no Raft leader is reachable: {detail}")]
     NoLeader {
-        /// A description of the most recent failure.
+        /// A description of the most recent failed attempt to reach a leader.
         detail: String,
     },
     /// The contacted node did not respond, or is still starting.
@@ -128,21 +132,23 @@ pub enum MembershipError {
         /// A description of the connection failure.
         detail: String,
     },
-    /// The node has no cluster on disk, and no seeds through which to join one.
+    /// The node's data directory belongs to no cluster yet, and no seed nodes are configured through which it
+    /// could join one.
     #[error(
         "no cluster to join: list other nodes in node.seeds, or set node.founder to this node's name to \
          bootstrap a new cluster"
     )]
     NoCluster,
-    /// The node could not join through any seed before the join timeout.
+    /// The node could not join the cluster through any seed node before the join timeout.
     #[error("could not join the cluster within {timeout_ms} ms: {detail}")]
     JoinTimedOut {
         /// The configured `join_timeout_ms`.
         timeout_ms: u64,
-        /// A description of the most recent failure.
+        /// A description of the most recent failed attempt to join.
         detail: String,
     },
-    /// Recovery from a lost majority is not allowed on this node.
+    /// This node cannot run the recovery from a permanent loss of the Raft majority, for the contained
+    /// reason.
     #[error(transparent)]
     Unfit(#[from] super::recovery::RecoveryError),
     /// A disk operation failed.

@@ -27,14 +27,16 @@ pub struct MembershipHandle {
 }
 
 impl MembershipHandle {
-    /// Bootstraps a cluster, joins one through the seeds, or resumes from disk.
+    /// Starts the membership service, by bootstrapping a new cluster, joining one through the seed nodes, or
+    /// resuming from disk.
     ///
-    /// Returns as soon as the node has a replica ID. A bootstrap node also waits until it is the first active
-    /// node. Resuming from disk does not need any other node.
+    /// Returns as soon as the node has a replica ID. A node that bootstraps the cluster also waits until it
+    /// is active. Resuming from disk does not need any other node.
     ///
-    /// While this function runs, serve [`StartupService::service`] of `startup_service`, because nodes that
-    /// start together ask each other whether a cluster exists. Afterward, serve [`MembershipHandle::service`]
-    /// immediately, because a joining node becomes active only once the leader reaches it.
+    /// While this function runs, the caller must serve [`StartupService::service`] of `startup_service`,
+    /// because nodes that start together ask each other whether a cluster exists. Afterward, the caller must
+    /// immediately serve [`MembershipHandle::service`], because a joining node becomes active only once the
+    /// leader reaches it.
     ///
     /// # Errors
     /// Fails if a setting is invalid, the disk belongs to another cluster or node, this node was removed, the
@@ -92,7 +94,7 @@ impl MembershipHandle {
         }
     }
 
-    /// Returns the configured time limit for committing a change.
+    /// Returns the configured time limit for committing a membership change through Raft.
     #[must_use]
     pub fn propose_timeout(&self) -> Duration {
         Duration::from_millis(self.core.config.propose_timeout_ms)
@@ -112,16 +114,16 @@ impl MembershipHandle {
         self.core.log.last_term_and_index().await
     }
 
-    /// Reports that the connection to a peer was lost. This node then keeps trying to reach the peer and
-    /// exchange addresses with it.
+    /// Starts looking for a peer whose connection was lost, in case its address has changed. This node keeps
+    /// contacting the peer and the seed nodes until it has exchanged addresses with the peer.
     pub fn rediscover_peer(&self, replica: ReplicaId) {
         self.core.address_exchange.mark_lost(replica);
     }
 
-    /// Waits until any disk operation of the membership fails, and returns the error.
+    /// Waits until a read or write of the membership data fails with a disk error, and returns the error.
     ///
-    /// Raft stops by itself when its own disk operations fail. This method also detects failures in
-    /// [`Self::log_end`] and in saving peer addresses.
+    /// This covers more than Raft's own disk operations, whose failure stops Raft. It also covers
+    /// [`Self::log_end`] and the saving of peer addresses.
     pub async fn disk_failed(&self) -> StoreError {
         self.core.disk.wait_for_failure().await
     }
@@ -134,8 +136,8 @@ impl MembershipHandle {
         reason.unwrap_or(MembershipError::Stopped { detail: "the node is shutting down".to_owned() })
     }
 
-    /// Returns how many log entries each Raft member is behind the leader. The map is empty unless this node
-    /// is the leader.
+    /// Returns the replication lag of each Raft member, as the number of log entries by which it is behind
+    /// the leader. The map is empty unless this node is the leader.
     #[must_use]
     pub fn lag_entries(&self) -> BTreeMap<ReplicaId, u64> {
         let metrics = self.core.raft.metrics().borrow().clone();

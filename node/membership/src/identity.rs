@@ -13,18 +13,20 @@ use sojourn_storage::store::{Batch, StoreError};
 use super::disk::Disk;
 use super::{JoinCandidate, LocalNode, MembershipError};
 
-/// The identity of a data directory. It is saved before the node contacts any peer, so that a repeated join
-/// request gets the same replica ID.
+/// The identity of a data directory: its random ID, and the replica ID that the cluster assigned to it. The
+/// random ID is saved before the node contacts any peer, so that the cluster recognizes a repeated join
+/// request and returns the same replica ID.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DiskIdentity {
     /// A random ID that is generated once for each data directory.
     store_id: [u8; 16],
     /// The node's replica ID, or `None` until the cluster has assigned one.
     pub replica: Option<ReplicaId>,
-    /// The configured weight that this node last announced to the cluster.
+    /// The partition weight from the configuration that this node last reported to the cluster. `None` if it
+    /// has never reported one.
     announced_weight: Option<u32>,
-    /// The fingerprint of the configured cluster key. It is saved to disk only after the node has joined with
-    /// that key.
+    /// The fingerprint of the configured cluster key. It is saved to disk only after the node has joined, so
+    /// that a node that was rejected for a wrong key can still start with the correct key.
     key_fingerprint: Option<KeyFingerprint>,
 }
 
@@ -80,8 +82,8 @@ impl DiskIdentity {
         disk.write(batch).await
     }
 
-    /// Records that the configured weight was announced to the cluster. From then on, a weight that an
-    /// operator sets survives restarts until the configured weight changes.
+    /// Records on disk that this node has reported its configured partition weight to the cluster. Later
+    /// restarts then keep any weight that an operator sets at runtime, until the configured weight changes.
     ///
     /// # Errors
     /// Fails if the disk write fails.

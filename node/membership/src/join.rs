@@ -9,8 +9,9 @@ use super::core::Backoff;
 use super::peers::{PeerClients, is_transient};
 use super::{ClusterState, JoinCandidate, MembershipConfig, MembershipError};
 
-/// Tries the seeds repeatedly until one admits this node, one rejects it permanently, or `join_timeout_ms`
-/// expires. Returns the assigned replica ID and the seed's cluster state.
+/// Joins the cluster through the seed nodes. Retries until a seed admits this node, a seed rejects it
+/// permanently, or `join_timeout_ms` expires. Returns the assigned replica ID and the cluster state that the
+/// seed sent.
 pub(super) async fn join(
     seeds: &[String],
     candidate: &JoinCandidate,
@@ -43,7 +44,7 @@ pub(super) async fn join(
     }
 }
 
-/// Sends one join request to each seed in turn, and stops at the first success or permanent rejection.
+/// Sends one join request to each seed node in turn, and stops at the first success or permanent rejection.
 pub(super) async fn try_join_once(
     seeds: &[String],
     candidate: &JoinCandidate,

@@ -32,8 +32,8 @@ impl LogStore {
         Ok(state.last_log_id.map_or((0, 0), |last| (last.leader_id.term, last.index)))
     }
 
-    /// Deletes the log entries in `range`. If `purged` is given, stores it as the last purged log ID in the
-    /// same atomic batch.
+    /// Deletes the Raft log entries in `range`. If `purged` is given, atomically records it as the ID of the
+    /// last entry that was purged from the start of the log.
     async fn remove_range(&self, range: KeyRange, purged: Option<LogId>) -> Result<(), StoreError> {
         let removal = move |store: &dyn Store| {
             let mut batch = Batch::default();
@@ -50,7 +50,7 @@ impl LogStore {
     }
 }
 
-/// Returns the key range from `index` to the end of the log.
+/// Returns the range of storage keys that covers the Raft log from entry `index` to its end.
 fn log_range_from(index: u64) -> KeyRange {
     KeyRange { from: RaftKey::Log(index).encode(), to: RaftKey::log_end() }
 }
@@ -77,9 +77,10 @@ impl RaftLogReader<TypeConfig> for LogStore {
         read.await.map_err(|error| StorageIoError::read_logs(AnyError::new(&error)).into())
     }
 
-    /// Returns the entries in `start..end`, or no entries if the entry at `start` has been purged.
+    /// Returns the Raft log entries in `start..end`. Returns no entries if the entry at `start` has already
+    /// been purged from the log.
     ///
-    /// openraft requests purged entries when a follower turns out to have fewer entries than it once
+    /// openraft requests purged entries if a follower turns out to have fewer entries than it once
     /// acknowledged. Returning only the later entries would leave a gap in the follower's log.
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, StorageError> {
         let entries = self.try_get_log_entries(start..end).await?;

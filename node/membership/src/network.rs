@@ -27,18 +27,18 @@ pub(super) struct RaftClientFactory {
     pub(super) peers: PeerClients,
     pub(super) view: MembershipWatch,
     pub(super) replica: ReplicaId,
-    /// The address that this node advertises.
+    /// The `host:port` address at which other nodes can reach this node.
     pub(super) advertised_address: String,
     pub(super) retry_delay: Duration,
     pub(super) fatal_error: Arc<FatalErrorSender>,
 }
 
-/// Sends Raft requests to one member.
+/// A client that sends Raft requests to one other member, called the target.
 pub(super) struct RaftClient {
     factory: RaftClientFactory,
     target_id: u64,
-    /// The target's address and identity when it was added to Raft. Used only if the membership view does not
-    /// list the target.
+    /// The address and identity that the target node had when it was added to Raft. They are used only if
+    /// this node's current membership does not list the target.
     initial_peer: RaftPeer,
 }
 
@@ -60,15 +60,15 @@ impl RaftNetworkFactory<TypeConfig> for RaftClientFactory {
 type RaftRpcError<E> = RPCError<u64, RaftPeer, RaftError<u64, E>>;
 
 impl RaftClient {
-    /// Returns the target's current address and identity.
+    /// Returns the current address and identity of the node that this client sends requests to.
     fn current_peer(&self) -> RaftPeer {
         let view = self.factory.view.borrow();
         let node = view.nodes.get(&to_replica_id(self.target_id));
         node.map_or_else(|| self.initial_peer.clone(), RaftPeer::from_node)
     }
 
-    /// Encodes and sends a Raft request, and decodes the response. Every failure other than a remote Raft
-    /// error is reported as an unreachable peer.
+    /// Encodes and sends a Raft request, and decodes the response. An error from the peer's Raft instance is
+    /// returned as a remote error. Any other failure is reported to openraft as an unreachable peer.
     async fn send_request<Answer, E>(
         &self,
         call: RaftMethod,
@@ -118,10 +118,10 @@ impl RaftClient {
 }
 
 impl RaftClientFactory {
-    /// Stops this node if a peer's error response says that this node was removed.
+    /// Stops this node if a peer's error response says that this node was removed from the cluster.
     ///
-    /// Removal is permanent, so a report from any member can be trusted. A leader that was removed while it
-    /// was partitioned from the majority has no other way to find out.
+    /// Removal is permanent, so a report from any member can be trusted. This is the only way for a former
+    /// leader to learn that it was removed during a network partition.
     fn stop_if_removed(&self, status: &Status) {
         if let Ok(Refusal::Removed { replica }) = disk::decode(status.details())
             && replica == self.replica

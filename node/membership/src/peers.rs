@@ -40,13 +40,14 @@ impl PeerClients {
             .max_encoding_message_size(self.message_bytes_max)
     }
 
-    /// Returns the epoch of this node's membership view, or 0 if it has no view yet.
+    /// Returns the epoch (version) of this node's membership, which is the index of the last applied Raft log
+    /// entry. Returns 0 if the node has not joined yet.
     fn epoch(&self) -> u64 {
         self.view.as_ref().map_or(0, |view| view.borrow().epoch)
     }
 
     /// Sends a join request to `address`, and returns the assigned replica ID and the peer's cluster state.
-    /// `founds` says whether this node will bootstrap the cluster if none exists.
+    /// `may_bootstrap` tells the peer that this node will bootstrap the cluster if none exists.
     pub(super) async fn join(
         &self,
         address: &str,
@@ -76,8 +77,9 @@ impl PeerClients {
         Ok((ReplicaId(replica), disk::decode(&response.state)?))
     }
 
-    /// Sends `announcements` to the node at `address`, and returns that node's response. Returns `None` if
-    /// the node runs an earlier release without address exchange.
+    /// Sends the node addresses in `announcements` to the node at `address`, which responds with the
+    /// addresses that it knows. Returns `None` if that node runs an earlier release that does not support
+    /// this exchange.
     pub(super) async fn exchange_addresses(
         &self,
         address: &str,
@@ -107,7 +109,7 @@ impl PeerClients {
         }
     }
 
-    /// Forwards a change to the leader at `address`.
+    /// Forwards a membership change to the Raft leader at `address`, and returns the outcome.
     pub(super) async fn propose(
         &self,
         address: &str,
@@ -164,7 +166,8 @@ pub(super) async fn with_timeout<T>(
     }
 }
 
-/// Returns whether a retry, on the same node or another, may succeed.
+/// Returns whether a request that failed with `error` may succeed if it is retried, on the same node or on
+/// another.
 pub(super) fn is_transient(error: &MembershipError) -> bool {
     use MembershipError::{NoLeader, Refused, Unreachable};
     matches!(error, NoLeader { .. } | Unreachable { .. } | Refused(Refusal::NotFounded))

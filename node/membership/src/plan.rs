@@ -12,21 +12,24 @@ use super::{Change, ChangeOutcome, ClusterState, Membership, NodeState, Refusal,
 /// The predicted effect of a list of membership changes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ChangePlan {
-    /// The partitions whose replicas would change.
+    /// The partition moves that the changes would cause, for each partition whose set of replicas would
+    /// change.
     pub moves: Vec<Move>,
-    /// The partitions that would have no reachable replica left.
+    /// The partitions whose data would be lost, because the changes would remove their last reachable
+    /// replica.
     pub lost: Vec<Partition>,
     /// The nodes that would be Raft voters after the changes.
     pub voters: BTreeSet<ReplicaId>,
-    /// For each region, the lowest replica count of any partition, before and after the changes.
+    /// The lowest number of replicas that any partition has in each region, by region name. Each pair
+    /// contains the number before the changes, and the number after them.
     pub replicas: BTreeMap<String, (usize, usize)>,
 }
 
 impl Membership {
-    /// Predicts the effect of applying `changes` in order.
+    /// Predicts the effect of applying `changes` in order, without applying them.
     ///
-    /// `is_reachable` reports whether a node is up. Only a removal can lose partitions, because a node that
-    /// is not removed keeps serving its partitions until they have moved.
+    /// `is_reachable` reports whether a node is up. Only the removal of a node can lose a partition's data,
+    /// because a draining node keeps serving its partitions until they have moved.
     ///
     /// # Errors
     /// Fails if the cluster would reject one of the changes.
@@ -72,8 +75,8 @@ impl Membership {
         })
     }
 
-    /// Returns whether a node should serve client requests. An active node does, and so does a draining node
-    /// that still has partitions.
+    /// Returns whether a node should serve client requests. This is true for an active node, and for a
+    /// draining node that still stores partitions.
     #[must_use]
     pub fn serves_traffic(&self, replica: ReplicaId) -> bool {
         let has_partitions =

@@ -12,10 +12,12 @@ use super::addresses::AddressBook;
 use super::raft_types::{RaftMetrics, raft_id, to_replica_id};
 use super::{ClusterState, Membership, MembershipError, NodeState};
 
-/// Publishes the error that requires this node to stop. The value is `None` while the node may keep running.
+/// The sending end of a watch channel for the error that forces this node to stop. The channel contains
+/// `None` until such an error occurs.
 pub(super) type FatalErrorSender = watch::Sender<Option<MembershipError>>;
 
-/// The task that combines the committed state, Raft's metrics and the address book into the membership view.
+/// The background task that builds the `Membership` value that the rest of the node watches. It combines the
+/// committed cluster state, Raft's current leader and voters, and the peers' latest addresses.
 pub(super) struct ViewPublisher {
     pub(super) replica: ReplicaId,
     /// The path of this node's cluster key file, for log and error messages.
@@ -28,7 +30,8 @@ pub(super) struct ViewPublisher {
 }
 
 impl ViewPublisher {
-    /// Updates the view after every change to its inputs, until Raft or the state machine shuts down.
+    /// Publishes a new `Membership` value whenever the cluster state, Raft's status or a peer address
+    /// changes. Runs until Raft shuts down.
     pub(super) async fn run(mut self) {
         loop {
             self.publish();
@@ -64,8 +67,8 @@ impl ViewPublisher {
         });
     }
 
-    /// Logs a warning for each peer that newly announced a different cluster key. Stops this node if it is
-    /// joining with the wrong key.
+    /// Logs a warning for each peer that has just reported a cluster key that differs from this node's key.
+    /// Stops this node if it is still joining and its key differs from the majority's key.
     fn check_cluster_keys(&self, before: &Membership, view: &Membership) {
         let mismatches = view.nodes_with_different_key(self.replica);
         for (node, theirs) in
@@ -83,7 +86,8 @@ impl ViewPublisher {
     }
 }
 
-/// Builds the first membership view from a cluster state and the address book, before Raft has started.
+/// Builds the `Membership` value that the node starts with, before Raft is running. The nodes come from
+/// `state`, and their latest addresses and key fingerprints come from `book`.
 pub(super) fn initial_view(state: &ClusterState, book: &AddressBook) -> Membership {
     let mut membership = Membership::from(state);
     book.apply_addresses(&mut membership.nodes);
@@ -92,8 +96,8 @@ pub(super) fn initial_view(state: &ClusterState, book: &AddressBook) -> Membersh
 }
 
 impl From<&ClusterState> for Membership {
-    /// Builds a view from the cluster state only. The voters, leader, term and key fingerprints are left
-    /// empty.
+    /// Builds a `Membership` value from the cluster state alone. The voters, leader, term and key
+    /// fingerprints are left empty, because the state does not contain them.
     fn from(state: &ClusterState) -> Self {
         Self {
             cluster_id: state.cluster_id.clone(),
@@ -108,7 +112,8 @@ impl From<&ClusterState> for Membership {
     }
 }
 
-/// Builds the updated membership view, or returns `None` if it would equal `view`.
+/// Builds a new `Membership` value from the latest cluster state, Raft status and addresses. Returns `None`
+/// if nothing has changed since `view`.
 fn updated_view(
     view: &Membership,
     state: &ClusterState,
@@ -138,8 +143,8 @@ fn updated_view(
     Some(Membership { cluster_id, epoch, nodes, layout, voters, leader, term, keys })
 }
 
-/// Returns the layout for `state`. Reuses the layout of `view` if it is still current, to avoid recomputing
-/// it.
+/// Returns the assignment of partitions to nodes (the layout) for `state`. Reuses the layout in `view` if it
+/// is still current, to avoid recomputing it.
 fn reuse_or_compute_layout(view: &Membership, state: &ClusterState) -> Arc<Layout> {
     let is_current = state.serving.is_none() && view.layout.version == state.layout_version;
     if is_current && view.layout.next.is_none() && view.layout.partition_count == state.partition_count {
@@ -156,7 +161,8 @@ pub(super) fn raft_members(metrics: &RaftMetrics) -> BTreeMap<ReplicaId, bool> {
     membership.nodes().map(member).collect()
 }
 
-/// Returns whether a member has acknowledged the leader's entire log.
+/// Returns whether `replica` has acknowledged every entry in the Raft leader's log. `metrics` must come from
+/// the leader.
 pub(super) fn is_caught_up(metrics: &RaftMetrics, replica: ReplicaId) -> bool {
     if metrics.id == raft_id(replica) {
         return true;

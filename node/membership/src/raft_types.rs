@@ -29,8 +29,8 @@ pub(super) type Snapshot = openraft::Snapshot<TypeConfig>;
 pub(super) type StorageError = openraft::StorageError<u64>;
 pub(super) type StorageIoError = openraft::StorageIOError<u64>;
 
-/// The address and identity of a Raft member. Raft stores the address at which the member was added, so
-/// prefer the membership view for the current address.
+/// The address and identity of a Raft member. The copy that Raft stores keeps the address that the member had
+/// when it was added, which may be outdated. The `Membership` value has the current address.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct RaftPeer {
     pub(super) address: String,
@@ -52,8 +52,8 @@ pub(super) fn raft_id(replica: ReplicaId) -> u64 {
     u64::from(replica.0)
 }
 
-/// Converts a Raft node ID to a replica ID. An out-of-range ID, which should never occur, becomes the
-/// unassigned ID 0.
+/// Converts a Raft node ID to a replica ID. An out-of-range ID should never occur, and is converted to 0,
+/// which is never assigned to a node.
 pub(super) fn to_replica_id(raft_id: u64) -> ReplicaId {
     ReplicaId(u16::try_from(raft_id).unwrap_or(0))
 }

@@ -24,16 +24,18 @@ use super::raft_types::{LogId, RaftPeer, SnapshotMeta, StoredMembership, raft_id
 use super::state_machine::{AppliedState, StoredSnapshot};
 use super::{ClusterState, MembershipError, Node, NodeState, Refusal};
 
-/// The status that a responding peer reports to the node that is running a majority recovery.
+/// The status that a reachable peer reports while an operator recovers the cluster from the permanent loss of
+/// its Raft majority.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RecoveryPeerStatus {
     /// The term and index of the last entry in the peer's Raft log.
     pub log_end: (u64, u64),
-    /// The nodes to which the peer has a replication link.
+    /// The nodes to which the peer currently has a replication connection, which proves that they are
+    /// running.
     pub linked: BTreeSet<ReplicaId>,
 }
 
-/// The reason that recovery from a lost majority is not allowed.
+/// The reason that this node may not recover the cluster from the loss of its Raft majority.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RecoveryError {
     /// The data directory has never belonged to a cluster member.
@@ -45,48 +47,53 @@ pub enum RecoveryError {
     /// This node was removed from the cluster.
     #[error("replica {0} was removed from the cluster; run the recovery on a node that is still a member")]
     Removed(ReplicaId),
-    /// A majority of the voters is still available, so no recovery is needed.
+    /// A majority of the Raft voters is still available, so no recovery is needed.
     #[error(
         "no recovery is needed: {there} of {voters} voters are available, including this node; start it, and \
          they will elect a leader"
     )]
     MajorityIsThere {
-        /// The number of available voters.
+        /// The number of Raft voters that are available, including this node.
         there: usize,
-        /// The total number of voters.
+        /// The total number of Raft voters.
         voters: usize,
     },
-    /// The named node has a newer Raft log than this node.
+    /// The node with this name has a newer Raft log than this node, so the recovery must run on that node
+    /// instead.
     #[error("{0} has a newer membership log than this node; run the recovery on that node")]
     NewerElsewhere(String),
-    /// The named nodes did not respond, and were not declared lost.
+    /// The nodes with these names did not respond, but the operator did not list them as permanently lost.
     #[error(
         "{} did not respond. Start every node that still has its data directory. If all of these nodes are \
          permanently lost, confirm that with --lost {}", .0.join(", "), .0.join(",")
     )]
     Silent(Vec<String>),
-    /// The named node was declared lost, but it responds or a responding node is connected to it.
+    /// The operator listed the node with this name as permanently lost, but it is running: it responds, or
+    /// another node is connected to it.
     #[error("{0} is not lost: it responds, or a responding node is connected to it")]
     NotLost(String),
-    /// A name that was declared lost does not belong to any node of the cluster.
+    /// The operator listed this name as permanently lost, but the cluster has no node with that name.
     #[error("this cluster has no node named {0}")]
     Unknown(String),
 }
 
-/// The nodes and partitions that a majority recovery abandons.
+/// The nodes and partitions that the cluster permanently gives up when it recovers from the loss of its Raft
+/// majority.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RecoveryLosses {
     /// The names of the nodes that the recovery removes.
     pub nodes: Vec<String>,
-    /// The partitions that only the removed nodes stored.
+    /// The partitions whose data is lost, because all of their replicas were on the removed nodes.
     pub partitions: Vec<Partition>,
 }
 
-/// The Raft state of a surviving node, read from its disk for a majority recovery.
+/// The Raft state of a surviving node, read from its disk in order to recover the cluster after most voters
+/// were permanently lost.
 pub struct Survivor {
     replica: ReplicaId,
     state: ClusterState,
-    /// The voters. There are two sets while Raft is in a joint configuration.
+    /// The sets of Raft voters. There is normally one set, but there are two while Raft changes its voters
+    /// (joint consensus).
     voter_sets: Vec<BTreeSet<ReplicaId>>,
     last_log_id: LogId,
     vote_term: u64,
@@ -94,7 +101,7 @@ pub struct Survivor {
 
 impl Survivor {
     /// Reads the Raft state from the disk of a stopped node. All log entries are treated as committed,
-    /// because the lost majority may have committed them.
+    /// because the lost voters may have committed them without informing this node.
     ///
     /// # Errors
     /// Fails if the disk cannot be read, or does not belong to a current member.
@@ -124,9 +131,10 @@ impl Survivor {
         Ok(Self { replica, state: applied.state, voter_sets, last_log_id, vote_term })
     }
 
-    /// Returns the other nodes that must be contacted before a recovery.
+    /// Returns the other nodes, which must all be contacted before this node recovers the cluster from the
+    /// loss of its Raft majority.
     ///
-    /// A removed node is included as long as it is still a voter, because its removal in this node's log may
+    /// A removed node is included as long as it is still a voter, because the log entry that removed it may
     /// never have been committed.
     #[must_use]
     pub fn other_nodes(&self) -> Vec<Node> {
@@ -136,8 +144,9 @@ impl Survivor {
         others.filter(must_contact).cloned().collect()
     }
 
-    /// Checks that this node may recover without the nodes named in `lost`, and returns what the recovery
-    /// would lose. `responses` contains the status of each peer that responded.
+    /// Checks that this node may recover the cluster without the nodes named in `lost`. Returns the nodes and
+    /// partitions that the recovery would give up. `responses` contains the status of each peer that
+    /// responded.
     ///
     /// # Errors
     /// Returns the reason that the recovery is unsafe or unnecessary.
@@ -213,11 +222,12 @@ impl Survivor {
         self.other_nodes().iter().filter(|node| names.contains(&node.name)).map(|node| node.replica).collect()
     }
 
-    /// Rewrites the Raft state so that this node is the only voter and the lost nodes are removed. The new
-    /// state takes effect at the node's next start.
+    /// Recovers from the loss of the Raft majority, by rewriting the Raft state on disk so that this node is
+    /// the only voter and the `lost` nodes are removed. The new state takes effect at the node's next start.
     ///
     /// # Errors
-    /// Fails if [`Self::check`] rejects the recovery or the disk fails. The stored state is then unchanged.
+    /// Fails if [`Self::check_can_recover`] rejects the recovery or the disk fails. The stored state is then
+    /// unchanged.
     pub async fn recover(
         self,
         disk: &Disk,

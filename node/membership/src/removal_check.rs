@@ -14,7 +14,8 @@ use super::core::MembershipCore;
 use super::start::announce_once;
 use super::{JoinCandidate, MembershipError, NodeState, RecoveryGeneration, Refusal, join};
 
-/// The interval between removal checks, as a multiple of the maximum election timeout.
+/// How often a node checks whether it was removed from the cluster without being notified, as a multiple of
+/// the maximum Raft election timeout.
 const ELECTION_TIMEOUTS_PER_CHECK: u32 = 4;
 
 impl MembershipCore {
@@ -27,8 +28,9 @@ impl MembershipCore {
         self.env.clock.monotonic().saturating_sub(*self.last_leader_contact_at.lock()) < window
     }
 
-    /// Returns the addresses of removed nodes, except those that a current member uses. Returns no addresses
-    /// unless the cluster has been through a majority recovery.
+    /// Returns the addresses of the removed nodes, except those that a current member has taken over. The
+    /// list is empty unless the cluster has recovered from a lost Raft majority, because only then can
+    /// removed nodes be running as a separate cluster.
     fn removed_node_addresses(&self) -> Vec<String> {
         let view = self.view.borrow();
         if RecoveryGeneration::of_epoch(view.epoch) == RecoveryGeneration::default() {
@@ -46,7 +48,8 @@ impl MembershipCore {
     }
 }
 
-/// Runs the periodic removal check until this node is found to be removed or shuts down.
+/// Periodically asks other nodes whether this node was removed from the cluster, and stops the node if it
+/// was. Runs until then, or until the node shuts down.
 pub(super) async fn run(core: Arc<MembershipCore>, candidate: JoinCandidate) {
     let check_interval =
         Duration::from_millis(core.config.election_timeout_ms_max) * ELECTION_TIMEOUTS_PER_CHECK;

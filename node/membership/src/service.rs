@@ -28,7 +28,8 @@ use super::{
 
 const STORE_ID_BYTES: usize = 16;
 
-/// The gRPC handler for join, propose, address exchange and Raft requests from other nodes.
+/// The server side of the membership gRPC service. It handles other nodes' join requests, membership changes,
+/// address exchanges and Raft messages.
 pub struct MembershipRpc {
     pub(super) core: Arc<MembershipCore>,
 }
@@ -178,11 +179,11 @@ impl MembershipRpc {
         )))
     }
 
-    /// Rejects a Raft request that is addressed to a different replica ID.
+    /// Rejects a Raft request that is addressed to a replica ID other than this node's.
     ///
-    /// A node that rejoins after losing its disk has its former name and address, but not its former log or
-    /// vote. If it also responded under its former ID, its log would count twice toward a majority, and it
-    /// could vote twice in one term.
+    /// A node that rejoins after losing its disk has its former name and address, but a new replica ID, log
+    /// and vote. If it also responded under its former ID, its log would count twice toward a majority, and
+    /// it could vote twice in one term.
     fn check_recipient(&self, recipient: u32) -> Result<(), Status> {
         let local_id = u32::from(self.core.replica.0);
         if recipient == local_id {
@@ -191,8 +192,9 @@ impl MembershipRpc {
         Err(Status::failed_precondition(format!("this node is replica {local_id}, not replica {recipient}")))
     }
 
-    /// Rejects a new node whose cluster key differs from the cluster's key. An existing member is never
-    /// rejected here, because the node that handles the request may be the one with the wrong key.
+    /// Rejects the join request of a new node whose cluster key differs from the cluster's key. An existing
+    /// member is never rejected here, because the node that handles the request may be the one with the wrong
+    /// key.
     fn check_cluster_key(
         &self,
         candidate: &JoinCandidate,
@@ -221,10 +223,12 @@ impl MembershipRpc {
         }
     }
 
-    /// Stops this node if `caller` proves that this node bootstrapped a duplicate cluster.
+    /// Stops this node if the request from `caller` shows that this node has mistakenly bootstrapped a second
+    /// cluster with the same ID.
     ///
-    /// A cluster that has only ever had one node cannot have another member. A caller with another replica ID
-    /// must therefore belong to an older cluster, which this node forgot when it lost its disk.
+    /// If this node is the only node that has ever joined its cluster, no other node can have a replica ID. A
+    /// caller with another replica ID must therefore belong to an older cluster, which this node forgot when
+    /// it lost its disk.
     fn check_not_duplicate_cluster(&self, caller: &CallerIdentity) -> Result<(), Status> {
         let core = &self.core;
         // Read the committed state, because the view may not yet include a node that has just joined.
@@ -241,8 +245,8 @@ impl MembershipRpc {
         Err(status)
     }
 
-    /// Builds the response to a successful join. Waits briefly so that the returned state includes the new
-    /// node.
+    /// Builds the response to a successful join. First waits briefly for this node to apply the join, so that
+    /// the cluster state in the response includes the new node.
     async fn build_join_response(&self, replica: ReplicaId) -> Result<Response<JoinResponse>, Status> {
         let mut view = self.core.view.clone();
         let timeout = Duration::from_millis(self.core.config.heartbeat_ms * 2);
@@ -279,8 +283,8 @@ fn check_member(view: &Membership, name: &str, region: &str) -> Result<(), Statu
     }
 }
 
-/// Rejects a join from the data directory of a removed node. Removal is permanent, so any member can report
-/// it without asking the leader.
+/// Rejects a join request that comes from the data directory of a removed node. Removal is permanent, so any
+/// member can reject such a request without asking the Raft leader.
 fn check_not_removed(view: &Membership, store_id: &str, epoch: u64) -> Result<(), Status> {
     let is_removed = |node: &&Node| node.state == NodeState::Removed && node.store_id == store_id;
     match view.nodes.values().find(is_removed) {
@@ -291,10 +295,11 @@ fn check_not_removed(view: &Membership, store_id: &str, epoch: u64) -> Result<()
     }
 }
 
-/// Builds the error that informs a caller of its removal.
+/// Builds the gRPC error that tells a calling node that it was removed from the cluster.
 ///
-/// If the caller's `epoch` is from a later majority recovery, the result is `UNAVAILABLE` instead. In that
-/// case the caller's membership wins, and this node will learn of its own removal.
+/// `epoch` is the version of the caller's membership. If it shows that the caller has recovered from a lost
+/// Raft majority more recently than this node, the error is `UNAVAILABLE` instead. The caller's membership
+/// then takes precedence, and this node will learn of its own removal.
 fn removed_status(view: &Membership, replica: ReplicaId, epoch: u64) -> Status {
     if RecoveryGeneration::of_epoch(epoch) > RecoveryGeneration::of_epoch(view.epoch) {
         return Status::unavailable(
@@ -309,8 +314,8 @@ fn parse_replica_id(id: u32) -> Result<ReplicaId, Status> {
     replica.ok_or_else(|| Status::invalid_argument(format!("replica_id must be 1 to {REPLICA_ID_MAX}")))
 }
 
-/// Returns whether `caller` is a known member. Returns `false` for an unknown replica ID, which may be newer
-/// than this node's view.
+/// Returns whether `caller` is a member that this node knows. Returns `false` for an unknown replica ID,
+/// which may belong to a node whose join this node has not applied yet.
 ///
 /// # Errors
 /// Fails if the replica was removed, or if its name or region differs from the caller's certificate.
@@ -335,8 +340,8 @@ fn encode_payload(value: &impl Serialize) -> Result<Bytes, Status> {
     disk::encode(value).map(Bytes::from).map_err(|error| Status::internal(error.to_string()))
 }
 
-/// Converts a rejection to a gRPC status. The status details contain the encoded rejection, so that the
-/// caller can decode it.
+/// Converts the rejection of a membership change to a gRPC status. The status details contain `refusal` as
+/// JSON, so that the calling node can recover the exact reason.
 pub(super) fn rejection_status(refusal: &Refusal) -> Status {
     let code = match refusal {
         Refusal::NotFounded => Code::Unavailable,

@@ -34,7 +34,8 @@ use super::{
 /// The replica ID of the node that bootstraps the cluster.
 pub(super) const BOOTSTRAP_REPLICA_ID: ReplicaId = ReplicaId(1);
 
-/// How long a node waits for its availability zone to be committed before it announces the zone again.
+/// How long a node waits for its availability zone to appear in the committed membership, before it submits
+/// the zone again.
 const ZONE_RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
 pub(super) async fn start(
@@ -126,10 +127,11 @@ struct StartupContext {
     peers: PeerClients,
     address_exchange: AddressExchange,
     replica: ReplicaId,
-    /// Whether the disk already contained a replica ID at startup.
+    /// Whether this node had already joined the cluster before this start, so that its disk contained a
+    /// replica ID.
     is_restart: bool,
-    /// The cluster state from the seed's join response. It is empty if the node did not join during this
-    /// start.
+    /// The cluster state that a seed node sent when it admitted this node. It is empty if this node resumed
+    /// from disk or bootstrapped the cluster.
     seed_state: ClusterState,
     candidate: JoinCandidate,
     state_machine: StateMachine,
@@ -242,9 +244,9 @@ impl MembershipHandle {
 
 /// Builds the openraft configuration.
 ///
-/// openraft picks one random election timeout for the life of the process. This function picks the timeout
-/// from the node's own generator instead, so that the simulator can replay elections. The `election_backoff`
-/// module adds randomness to each election.
+/// openraft would pick one random election timeout for the life of the process. This function picks that
+/// timeout with the node's own random number generator instead, so that simulated runs are reproducible. The
+/// `election_backoff` module adds a different random delay to each election.
 fn raft_config(local: &LocalNode, config: &MembershipConfig, env: &Environment) -> openraft::Config {
     let range = config.election_timeout_ms_min..config.election_timeout_ms_max;
     let total_timeout_ms = env.rng.with(|rng| rng.random_range(range));
@@ -269,8 +271,8 @@ fn raft_config(local: &LocalNode, config: &MembershipConfig, env: &Environment) 
     }
 }
 
-/// Initializes Raft with this node as the only voter, and waits until the reconciler has committed the
-/// initial cluster state.
+/// Initializes Raft with this node as the only voter. Then waits until the node has become the leader and its
+/// background task has committed the initial cluster state.
 async fn bootstrap_cluster(core: &MembershipCore) -> Result<(), MembershipError> {
     let stopped = |detail: String| MembershipError::Stopped { detail };
     let peer = RaftPeer {
@@ -297,8 +299,8 @@ async fn bootstrap_cluster(core: &MembershipCore) -> Result<(), MembershipError>
     }
 }
 
-/// Announces this node's address, weight and zone to the cluster, and retries until they are committed. Stops
-/// the node if the cluster rejects it, for example because it was removed.
+/// Submits this node's address, weight and availability zone to the cluster, and retries until Raft has
+/// committed them. Stops the node if the cluster rejects it, for example because it was removed.
 async fn announce_until_committed(core: Arc<MembershipCore>, mut candidate: JoinCandidate, disk: Disk) {
     let mut backoff = Backoff::new(&core.config);
     loop {
@@ -332,8 +334,9 @@ async fn announce_until_committed(core: Arc<MembershipCore>, mut candidate: Join
     }
 }
 
-/// Waits up to [`ZONE_RETRY_INTERVAL`] for this node's zone to be committed, and returns whether it was. The
-/// zone is not committed while any member runs a release without zone support.
+/// Waits up to [`ZONE_ANNOUNCEMENT_RETRY_INTERVAL`] for this node's availability zone to appear in the
+/// committed membership, and returns whether it did. The leader omits the zone as long as any member runs a
+/// release without zone support.
 async fn wait_for_zone_commit(core: &MembershipCore) -> bool {
     let mut view = core.view.clone();
     let committed = view
@@ -345,7 +348,8 @@ async fn wait_for_zone_commit(core: &MembershipCore) -> bool {
     is_committed
 }
 
-/// Announces this node by repeating its join, through the leader or else through any other known node.
+/// Submits this node's current address, weight and availability zone to the cluster, by sending its join
+/// request again. Tries the Raft leader first, and then the other known nodes.
 pub(super) async fn announce_once(
     core: &MembershipCore,
     candidate: &JoinCandidate,

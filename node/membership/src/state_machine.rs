@@ -33,10 +33,11 @@ pub(super) struct StoredSnapshot {
     pub(super) state: ClusterState,
 }
 
-/// The last log ID of the newest snapshot on disk. The lock is held while a snapshot is written.
+/// The ID of the last log entry in the newest Raft snapshot on disk. The mutex is held while a snapshot is
+/// written.
 ///
-/// Raft can build a local snapshot while it installs one from the leader. The older snapshot must not
-/// overwrite the newer one, because the log entries between them are gone.
+/// Raft can build a local snapshot while it installs a newer one from the leader. The older snapshot must not
+/// overwrite the newer one, because the log entries between them have been deleted.
 type NewestSnapshotId = Arc<Mutex<Option<LogId>>>;
 
 pub(super) struct StateMachine {
@@ -46,7 +47,8 @@ pub(super) struct StateMachine {
     state_sender: watch::Sender<Arc<ClusterState>>,
 }
 
-/// Builds a Raft snapshot from the state that was applied when the builder was created.
+/// Builds a Raft snapshot from a copy of the state machine's state, which was taken when the builder was
+/// created.
 pub(super) struct SnapshotBuilder {
     disk: Disk,
     newest_snapshot_id: NewestSnapshotId,
@@ -54,8 +56,8 @@ pub(super) struct SnapshotBuilder {
 }
 
 impl StateMachine {
-    /// Loads the applied state from disk. Returns the state machine and a receiver that watches the cluster
-    /// state.
+    /// Loads the Raft state machine from disk. Also returns a watch receiver that provides the cluster state
+    /// after each applied change.
     pub(super) async fn open(disk: Disk) -> Result<(Self, watch::Receiver<Arc<ClusterState>>), StoreError> {
         let applied: AppliedState = disk.read(RaftKey::StateMachine).await?.unwrap_or_default();
         let stored: Option<StoredSnapshot> = disk.read(RaftKey::Snapshot).await?;

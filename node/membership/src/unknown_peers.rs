@@ -27,12 +27,13 @@ pub(super) struct CallerIdentity {
     pub(super) region: String,
 }
 
-/// Tracks peers whose membership another member has confirmed, but that this node has not yet learned of
-/// through Raft.
+/// Tracks the peers that this node's own Raft log does not list yet, but that another member has confirmed as
+/// members. This node accepts Raft requests from them.
 #[derive(Debug, Default)]
 pub(super) struct PeerVerifier {
     confirmed_peers: Mutex<BTreeSet<CallerIdentity>>,
-    /// Whether a verification is in progress. Only one runs at a time, however often unknown peers call.
+    /// Whether a background task is asking other members about an unknown peer. At most one such task runs at
+    /// a time, no matter how many requests unknown peers send.
     is_verifying: AtomicBool,
 }
 
@@ -42,7 +43,8 @@ impl MembershipCore {
         self.peer_verifier.confirmed_peers.lock().contains(caller)
     }
 
-    /// Records the nodes in another member's node list as confirmed members. Removed nodes are skipped.
+    /// Records the nodes in `nodes`, a list that another member has sent, as confirmed members. This node
+    /// then accepts their Raft requests even before its own log lists them. Removed nodes are skipped.
     pub(super) fn confirm_members(&self, nodes: &BTreeMap<ReplicaId, Node>) {
         let members = nodes.values().filter(|node| node.state != NodeState::Removed);
         let callers = members.map(|node| CallerIdentity {
@@ -53,8 +55,8 @@ impl MembershipCore {
         self.peer_verifier.confirmed_peers.lock().extend(callers);
     }
 
-    /// Starts a background task that checks `caller` with other members, unless such a task is already
-    /// running.
+    /// Starts a background task that asks other members whether `caller` belongs to the cluster. Does nothing
+    /// if such a task is already running.
     pub(super) fn verify_in_background(self: &Arc<Self>, caller: CallerIdentity) {
         if self.peer_verifier.is_verifying.swap(true, Ordering::AcqRel) {
             return;

@@ -13,7 +13,7 @@ use tokio::sync::watch;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum NodeState {
-    /// The node has a replica ID, but is not yet part of the layout.
+    /// The node has been admitted and has a replica ID, but no partitions are assigned to it yet.
     Joining,
     /// The node stores partitions and serves requests.
     Active,
@@ -23,8 +23,8 @@ pub enum NodeState {
     Removed,
 }
 
-/// A cluster member as committed in Raft. In a membership view, the address is the node's most recently
-/// announced address.
+/// A node of the cluster, as recorded in Raft. In a `Membership` value, `address` is replaced by the address
+/// that the node reported most recently, which may not be committed yet.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Node {
     /// The node's replica ID, which is assigned once and never reused.
@@ -42,8 +42,8 @@ pub struct Node {
     pub zone: String,
     /// Whether the node is joining, active, draining or removed.
     pub state: NodeState,
-    /// The random 16-byte ID of the node's data directory, in hexadecimal. It distinguishes a restarted node
-    /// from a wiped or cloned node.
+    /// The random 16-byte ID of the node's data directory, in hexadecimal. The cluster uses it to tell a
+    /// restarted node from a node that has the same name but a different data directory.
     pub store_id: String,
 }
 
@@ -52,7 +52,7 @@ pub struct Node {
 pub struct Membership {
     /// The ID of the cluster.
     pub cluster_id: String,
-    /// The Raft log index of the last applied entry.
+    /// The version of the membership, which is the Raft log index of the last entry that it includes.
     pub epoch: u64,
     /// All nodes that have ever joined, including removed nodes.
     pub nodes: BTreeMap<ReplicaId, Node>,
@@ -64,7 +64,8 @@ pub struct Membership {
     pub leader: Option<ReplicaId>,
     /// The current Raft term.
     pub term: u64,
-    /// The cluster key fingerprint of each node that has announced one.
+    /// The fingerprint of the cluster key (shared secret) that each node uses. Nodes that have not reported a
+    /// fingerprint are omitted.
     pub keys: BTreeMap<ReplicaId, KeyFingerprint>,
 }
 

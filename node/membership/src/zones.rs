@@ -19,8 +19,8 @@ fn are_zones_in_use(nodes: &BTreeMap<ReplicaId, Node>) -> bool {
     current_members(nodes).any(|node| !node.zone.is_empty())
 }
 
-/// Removes the zone from a join request unless every member supports zones. The joining node repeats its
-/// request until the zone is committed.
+/// Clears the availability zone in a join request if some member runs a release that does not support zones.
+/// The joining node keeps repeating its request, so its zone is committed once all members are upgraded.
 pub(super) fn strip_unsupported_zone(
     change: &mut Change,
     nodes: &BTreeMap<ReplicaId, Node>,
@@ -34,7 +34,8 @@ pub(super) fn strip_unsupported_zone(
     }
 }
 
-/// Rejects a joining node that does not support zones, if the cluster already uses them.
+/// Rejects a joining node whose release does not support availability zones, if the cluster already uses
+/// zones.
 pub(super) fn check_zone_support(
     nodes: &BTreeMap<ReplicaId, Node>,
     supports_zones: bool,

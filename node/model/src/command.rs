@@ -11,7 +11,7 @@ use crate::session::{AuthBlock, Dot, Generation, Name, SecretHash, Session, Valu
 /// A write operation on one session.
 #[derive(Debug, Clone)]
 pub enum Command {
-    /// Creates a session. It never changes a session that already exists or has ended.
+    /// Creates a session. The command is rejected if a session with this ID exists or has ended.
     Create(Create),
     /// Changes a live session.
     Update(Update),
@@ -27,7 +27,8 @@ pub enum Command {
         /// The reason for the revocation, for auditing.
         reason: Arc<str>,
     },
-    /// Ends an idle session, unless it was used after `last_seen_ms`. Clients cannot send this command.
+    /// Drops the content of a session whose idle timeout has passed, unless it was used after `last_seen_ms`.
+    /// Only nodes issue this command, never clients.
     Lapse {
         /// The time of the session's last use that all replicas agree on, in milliseconds since the Unix
         /// epoch.
@@ -40,8 +41,8 @@ pub enum Command {
 }
 
 impl Command {
-    /// Builds the command that touches a live session. If `idle_timeout_ms` is set, the command also changes
-    /// the idle timeout.
+    /// Builds the command that extends a live session's idle deadline. If `idle_timeout_ms` is set, the
+    /// command also changes the idle timeout.
     #[must_use]
     pub fn touch(idle_timeout_ms: Option<u64>, exact_deadline: bool) -> Self {
         if idle_timeout_ms.is_none() && !exact_deadline {
@@ -50,7 +51,8 @@ impl Command {
         Self::Update(Update { touch: true, idle_timeout_ms, exact_deadline, ..Update::default() })
     }
 
-    /// Returns the session fields that this command reads or writes, or `None` if it needs the whole session.
+    /// Returns the attributes, counters and sets that this command reads or writes, or `None` if it needs the
+    /// whole session.
     pub fn accessed_parts(&self) -> Option<EntrySelection<'_>> {
         match self {
             Self::Touch => Some(EntrySelection::default()),
@@ -62,8 +64,8 @@ impl Command {
 }
 
 impl Changes {
-    /// Returns the session fields that these changes and the preconditions in `expected` access, or `None` if
-    /// the changes replace the login.
+    /// Returns the attributes, counters and sets that these changes and the preconditions in `expected`
+    /// access. Returns `None` if the changes replace the login, which requires the whole session.
     fn accessed_parts<'c>(&'c self, expected: &'c [Expectation]) -> Option<EntrySelection<'c>> {
         let Changes { set_attributes, remove_attributes, add_counters, change_sets, set_auth } = self;
         let attributes = (set_attributes.iter().map(|(name, _)| name))
@@ -98,47 +100,51 @@ fn sorted_unique_names<'c>(names: impl Iterator<Item = &'c Name>) -> Vec<&'c str
 pub struct KeyWrite {
     /// Whether the write changes, creates or deletes the key.
     pub action: KeyAction,
-    /// The key's generation when the writer read the key.
+    /// The key's generation when the writer read the key. The generation is a version that increases when the
+    /// key is deleted or recreated.
     pub generation: Generation,
     /// The time at which the writer read the key, in milliseconds since the Unix epoch. TTLs are relative to
     /// this time.
     pub now_ms: u64,
-    /// The changes to apply, or the initial content of a new generation.
+    /// The changes to apply, or the initial content if the write creates or replaces the key.
     pub changes: Changes,
     /// The change to the key's TTL.
     pub ttl: TtlChange,
 }
 
-/// The kind of a [`KeyWrite`]: a change, a new generation or a delete.
+/// Whether a [`KeyWrite`] updates, creates or deletes its Redis key.
 #[derive(Debug, Clone)]
 pub enum KeyAction {
-    /// Changes the content of the generation that the writer read.
+    /// Updates the key's content, provided that the key is still in the generation that the writer read.
     Change,
-    /// Starts a new generation of the key.
+    /// Creates the key or replaces all of its content, which starts a new generation (version) of the key.
     Begin(NewGeneration),
     /// Deletes the key. This writes a tombstone even if this replica has no record of the key.
     Delete {
         /// The key's namespace.
         namespace: Arc<str>,
-        /// Whether a key without a generation gets one in its tombstone. This is false while the previous
-        /// release must be able to read the tombstone.
+        /// Whether the tombstone gets a generation number even if the key had none, which lets the key be
+        /// recreated. It is `false` while the previous release, which has no generations, must be able to
+        /// read the tombstone.
         raises_epoch: bool,
     },
 }
 
-/// The properties that are fixed when a new generation of a Redis key starts.
+/// The properties that a Redis key gets when it is created or replaced. They stay fixed until its next
+/// generation.
 #[derive(Debug, Clone)]
 pub struct NewGeneration {
     /// The key's namespace.
     pub namespace: Arc<str>,
-    /// How the new generation relates to the generation that the writer read.
+    /// Why the generation starts. The cause determines how its number is derived from the previous
+    /// generation's.
     pub succession: GenerationCause,
     /// The TTL in milliseconds, unless [`KeyWrite::ttl`] overrides it.
     pub idle_timeout_ms: u64,
     /// The maximum lifetime of the generation, in milliseconds.
     pub absolute_timeout_ms: u64,
-    /// Two bits in which the Redis front end stores the key's logout rule. They become
-    /// [`crate::session::CreationMetadata::tag`].
+    /// The key's logout rule (whether it may be written again after a delete), encoded in two bits. It is
+    /// stored as [`crate::session::CreationMetadata::logout_rule_tag`].
     pub tag: u8,
 }
 
@@ -149,7 +155,7 @@ pub enum GenerationCause {
     SingleUse,
     /// The key is created because it was absent.
     Recreation,
-    /// The key is rewritten with the same content, to drop the markers of removed fields.
+    /// The key is rewritten with the same content, to drop the tombstones of removed fields.
     Compaction,
     /// The key is deleted and written again in one step.
     Delete,
@@ -162,9 +168,9 @@ pub enum TtlChange {
     Keep,
     /// Sets the TTL, in milliseconds. A value of exactly one century means that the key has no TTL.
     Set(u64),
-    /// Removes the TTL. This wins over a concurrent [`Self::Unpin`].
+    /// Removes the TTL, so that the key never expires. This wins over a concurrent [`Self::RestoreInitial`].
     Pin,
-    /// Restores the TTL that the generation started with, so that an emptied hash or set eventually expires.
+    /// Restores the TTL that the key was created with, so that an emptied hash or set eventually expires.
     Unpin,
 }
 
@@ -186,13 +192,13 @@ pub struct Create {
 pub struct Update {
     /// The changes to the session's content.
     pub changes: Changes,
-    /// Whether to also extend the idle deadline.
+    /// Whether the update also marks the session as in use, which extends its idle deadline.
     pub touch: bool,
     /// A new idle timeout in milliseconds, which is clamped to the session's limits. Setting it also moves
     /// the idle deadline.
     pub idle_timeout_ms: Option<u64>,
-    /// Whether the idle deadline must be accurate to the second. Otherwise, it moves only once a twentieth of
-    /// the idle timeout has passed.
+    /// Whether the idle deadline must be accurate to the second. If `false`, the deadline is extended only
+    /// after 5% of the idle timeout has passed, which saves writes.
     pub exact_deadline: bool,
     /// Preconditions for the update. If any of them is not met on this replica, nothing is changed.
     pub expected: Vec<Expectation>,
@@ -212,16 +218,17 @@ pub struct Expectation {
 pub struct Rotate {
     /// The hash of the new session ID.
     pub secret: SecretHash,
-    /// The grace period during which the presented ID is still accepted, in milliseconds. The maximum is
-    /// [`crate::session::rotation::GRACE_MS_MAX`]. A login or step-up uses 0, which immediately invalidates
-    /// all earlier IDs.
+    /// How long the old session ID is still accepted after the rotation, in milliseconds. The maximum is
+    /// [`crate::session::rotation::GRACE_MS_MAX`]. A login uses 0, which immediately invalidates all earlier
+    /// IDs.
     pub grace_ms: u64,
     /// The update to apply atomically with the rotation.
     pub update: Update,
 }
 
-/// Changes to a session's content, which are applied atomically. If a name appears more than once, the last
-/// entry wins.
+/// Changes to a session's content, which are applied atomically.
+///
+/// If an attribute is set more than once, the last value wins. Several amounts for the same counter add up.
 #[derive(Debug, Clone, Default)]
 pub struct Changes {
     /// Attributes to write.
@@ -273,16 +280,18 @@ pub enum Reply {
     Created,
     /// The session was updated.
     Updated,
-    /// The session now contains the entire imported state.
+    /// An imported session was merged into the local state.
     Merged,
-    /// The idle check has finished. The session either ended, or remains valid because it was used again.
+    /// A `Lapse` command was evaluated. It either dropped the idle session's content, or changed nothing, for
+    /// example because the session was used again.
     LapseJudged,
     /// The session's ID was rotated.
     Rotated {
         /// The hash of the session's current ID.
         secret: SecretHash,
     },
-    /// The replay is recorded, either by this command or by an earlier one.
+    /// The attempt to use an invalidated session ID was handled. It is not recorded if a recent attempt
+    /// already was.
     ReplayMarked,
     /// The idle deadline was extended, or was recent enough that it did not need an update.
     Touched {
@@ -292,9 +301,10 @@ pub enum Reply {
     },
     /// The session is revoked, either by this command or by an earlier one.
     Revoked {
-        /// The time of the winning revocation, in milliseconds since the Unix epoch.
+        /// The time of the revocation, in milliseconds since the Unix epoch. If the session was revoked more
+        /// than once, this is the earliest revocation.
         revoked_at_ms: u64,
-        /// The reason given for the winning revocation.
+        /// The reason given for the earliest revocation.
         reason: Arc<str>,
         /// The ID of the write that revoked the session.
         dot: Dot,

@@ -13,8 +13,8 @@ macro_rules! injected_bugs {
         core { $($core:ident $core_name:literal $core_what:literal),* $(,)? }
         full { $($full:ident $full_name:literal $full_what:literal),* $(,)? }
     ) => {
-        /// A deliberately injected bug. Both simulation levels can detect it, unless its description says
-        /// otherwise.
+        /// A deliberately injected bug, which the simulator must detect. Simulations of only the core logic
+        /// and simulations of whole nodes both detect it, unless its description says otherwise.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub enum InjectedBug {
             $(#[doc = $core_what] $core,)*
@@ -37,8 +37,8 @@ macro_rules! injected_bugs {
                 match self { $(Self::$core => $core_what,)* $(Self::$full => $full_what),* }
             }
 
-            /// Returns whether the simulator's core level runs the code that contains this bug. That level
-            /// excludes gRPC, the change feed and the tasks that drive replication links.
+            /// Returns whether a simulation of only the core logic runs the code that contains this bug. Such
+            /// a simulation excludes gRPC, the change feed and the tasks that drive replication links.
             #[must_use]
             pub fn is_in_core(self) -> bool {
                 match self { $(Self::$core => true,)* $(Self::$full => false),* }

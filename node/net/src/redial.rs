@@ -12,12 +12,12 @@ use std::time::Duration;
 use futures::FutureExt;
 use tokio::io::{AsyncBufRead, AsyncBufReadExt};
 
-/// How often a connection attempt schedules a wakeup. The attempt counts as suspended if a wakeup is more
-/// than one interval late.
+/// The interval of the timer that detects when nothing polls a connection attempt. If the timer fires more
+/// than one interval late, the attempt counts as suspended.
 const WAKEUP_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Connects by running `attempt` with a timeout, and dials again if the attempt went stale while nothing
-/// polled it.
+/// Connects by running `attempt` with a timeout. Starts a new attempt if the previous one failed after being
+/// suspended, which happens when no request polls it.
 ///
 /// A suspended attempt is still used if it produces an open connection. This lets a series of short requests
 /// eventually establish a slow connection.
@@ -43,7 +43,7 @@ where
     }
 }
 
-/// Awaits `future`, and returns its output and whether polling was suspended in the meantime.
+/// Awaits `future`. Returns its output, and whether the caller stopped polling it for a while in between.
 #[expect(
     clippy::disallowed_methods,
     reason = "the delay of a timer, by the timers' clock, which a simulation controls"

@@ -12,7 +12,7 @@ pub(super) struct HostPort {
 }
 
 impl HostPort {
-    /// Parses `host:port`.
+    /// Parses an address of the form `host:port`. Returns `None` if the port is missing or invalid.
     pub(super) fn parse(address: &str) -> Option<Self> {
         let (host, port) = address.rsplit_once(':')?;
         let host = host.trim_start_matches('[').trim_end_matches(']');

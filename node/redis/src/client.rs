@@ -28,8 +28,8 @@ use super::stats::InfoStats;
 
 /// The number of logical databases. `SELECT` numbers them from 0.
 pub(super) const DATABASE_COUNT: u32 = 16;
-/// The bytes that a connection may buffer before they count against the node's buffer budget. This is enough
-/// for a pipeline of typical sessions.
+/// The number of bytes that each connection may buffer without counting against the node's memory limit for
+/// client buffers. This is enough for a pipeline of commands on sessions of typical size.
 const UNMETERED_BUFFER_BYTES: usize = 128 << 10;
 
 /// The state that all Redis connections of a node share.
@@ -45,7 +45,8 @@ pub(super) struct SharedState {
     pub(super) key_events: KeyEventNotifier,
     pub(super) script_cache: ScriptCache,
     pub(super) script_slots: ScriptSlots,
-    /// The passwords by user name. The common password is stored under the empty name.
+    /// The passwords by user name. The default user's password (`redis.password_file`) is stored under the
+    /// empty name.
     pub(super) passwords: Arc<Passwords>,
     pub(super) buffers: Arc<ClientBuffers>,
     pub(super) command_limits: CommandLimits,
@@ -120,8 +121,9 @@ impl ClientContext {
         self.shared.namespaces.get(self.database as usize).map_or("", String::as_str)
     }
 
-    /// Checks the client's grant and rate limit for one command. `audit_name` is the command's name in
-    /// uppercase.
+    /// Checks that the client is authorized for `role` in the selected database, and is within its rate
+    /// limit. Returns a permit to run one command. `audit_name` is the command's uppercase name, for the
+    /// audit log.
     #[inline]
     pub(super) fn request_permit(&self, audit_name: &'static str, role: Role) -> CommandResult<Permit<'_>> {
         Ok(Permit::acquire(&self.caller, audit_name, role, self.namespace())?)
@@ -148,8 +150,8 @@ impl ClientContext {
             .add(command.index, matches!(reply, Reply::Error(_)));
     }
 
-    /// Applies the side effects of a committed transaction: counts discarded writes, emits `del` events, and
-    /// schedules `expired` events.
+    /// Applies the side effects of a committed transaction: counts the stale writes that were discarded,
+    /// emits the `del` keyspace notifications, and schedules the `expired` notifications.
     #[inline]
     pub(super) fn apply_effects(&self, effects: CommitEffects) {
         let shared = &self.shared;
@@ -164,10 +166,11 @@ impl ClientContext {
         }
     }
 
-    /// Runs `run` as an atomic transaction on the keys in `names` and `watched`.
+    /// Calls the closure `run` in an atomic transaction on the keys in `names` and `watched`.
     ///
-    /// `run` may be called several times, and only its last call counts. Nothing is written if `run` fails.
-    /// If a watched key has changed, nothing is written and the result is `None`.
+    /// If the transaction is retried, `run` is called again, and only the changes of its last call are
+    /// committed. Nothing is written if `run` fails. If a watched key has changed, nothing is written and the
+    /// result is `None`.
     pub(super) async fn run_transaction<T: Send>(
         &self,
         permit: &Permit<'_>,

@@ -8,10 +8,12 @@ use sojourn_config::AfterDelete;
 
 const LOG_INTERVAL_MIN: Duration = Duration::from_secs(10);
 
+/// Counts the stale writes that were discarded because their session had been logged out, and logs them at a
+/// bounded rate.
 #[derive(Default)]
 pub(super) struct DiscardLog {
-    /// The monotonic time of the last log message for each rule: `if_seen_absent` at index 0, and `never` at
-    /// index 1.
+    /// The monotonic time at which a discarded write was last logged, for each of the two logout rules that
+    /// can discard writes. Index 0 is for `if_seen_absent`, and index 1 is for `never`.
     last_logged_at: Mutex<[Option<Duration>; 2]>,
 }
 

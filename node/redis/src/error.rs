@@ -18,8 +18,8 @@ pub(super) fn error<T>(message: impl Into<String>) -> CommandResult<T> {
     Err(Reply::Error(message.into()))
 }
 
-/// Converts a failure to an error reply. The reply starts with a Redis error code, which clients use to
-/// classify it.
+/// Converts a failure of the request service to an error reply. The reply starts with a Redis error code,
+/// such as `NOPERM`, which clients use to classify the error.
 impl From<Failure> for Reply {
     fn from(failure: Failure) -> Self {
         let code = match failure.reason() {

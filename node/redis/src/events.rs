@@ -13,9 +13,11 @@ use super::channels::{EXPIRED_EVENT, Message, PubSubBroker};
 use super::client::{ClientContext, WatchedVersions};
 use super::keyspace::Transaction;
 
-/// The maximum number of keys whose expiry is tracked. Additional keys expire without an event.
+/// The maximum number of keys that this node tracks in order to send their `expired` notifications.
+/// Additional keys still expire, but without a notification.
 const TRACKED_KEYS_MAX: usize = 200_000;
-/// The maximum total size of the tracked keys' names, in bytes.
+/// The maximum total size of the key names that this node stores in order to send `expired` notifications, in
+/// bytes.
 const TRACKED_NAME_BYTES_MAX: usize = 32 << 20;
 /// The delay before a key's expiry is checked again after a failed read, in milliseconds.
 const RETRY_DELAY_MS: u64 = 1_000;
@@ -42,7 +44,7 @@ impl KeyEventNotifier {
         Self { channels, expiries: Mutex::default() }
     }
 
-    /// Returns whether any node has a pub/sub subscriber.
+    /// Returns whether any node of the cluster is known to have a pub/sub subscriber.
     pub(super) fn has_subscribers(&self) -> bool {
         !self.channels.has_no_subscribers()
     }
@@ -56,8 +58,8 @@ impl KeyEventNotifier {
         self.expiries.lock().add((database, name), at_ms);
     }
 
-    /// Emits an `expired` event for each tracked key that has expired. Reads each key first, because another
-    /// node may have extended its TTL.
+    /// Emits an `expired` notification for each key in the expiry queue whose expiry time has passed. Reads
+    /// each key first, because another node may have extended its TTL.
     pub(super) async fn emit_expired(&self, internal_client: &ClientContext) {
         let now_ms = internal_client.shared.env.clock.wall_ms();
         let candidates = self.expiries.lock().pop_expired(now_ms);

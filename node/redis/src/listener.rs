@@ -14,11 +14,12 @@ use tokio_rustls::TlsAcceptor;
 use super::address::HostPort;
 use super::error::TOO_MANY_CLIENTS_ERROR;
 
-/// The delay after a failed `accept`, for example when the process is out of file descriptors.
+/// The delay before `accept` is retried after an error, which can occur if the process runs out of file
+/// descriptors.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
-/// The maximum number of rejected clients that are sent an error concurrently. Additional clients are
-/// disconnected without an error.
+/// The maximum number of connections over the connection limit that the node keeps open concurrently in order
+/// to send them an error reply. Additional connections are closed without a reply.
 const CONCURRENT_REJECTIONS_MAX: usize = 128;
 const REJECTION_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -50,8 +51,8 @@ pub(super) struct EstablishedConnection {
     /// The address that the client used to reach this node.
     pub(super) local_address: HostPort,
     pub(super) peer_address: String,
-    /// The connection's slot in the limit on unauthenticated connections. It is released when the client
-    /// authenticates.
+    /// The permit that counts this connection against the limit on unauthenticated connections. It is
+    /// released when the client authenticates. `None` if that limit does not apply.
     pub(super) unauthenticated_slot: Option<ConnectionSlot>,
     /// Counts the connection against `redis.connections_max` until the permit is dropped.
     pub(super) _connection_slot: OwnedSemaphorePermit,
@@ -105,8 +106,8 @@ impl RedisListener {
 }
 
 impl IncomingConnection {
-    /// Performs the TLS handshake if TLS is enabled. Returns `None` if the handshake fails, times out or is
-    /// canceled by an eviction.
+    /// Performs the TLS handshake if TLS is enabled. Returns `None` if the handshake fails or times out, or
+    /// if the connection is closed to make room for a newer unauthenticated connection.
     pub(super) async fn establish(self) -> Option<EstablishedConnection> {
         let Self {
             stream,

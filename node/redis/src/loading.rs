@@ -12,14 +12,16 @@ use super::error::LOADING_ERROR;
 use super::listener::{EstablishedConnection, IncomingConnection, RedisListener};
 use super::protocol::{CommandLimits, CommandReader, ProtocolVersion, Reply};
 
-/// Small command size limits, because clients are not authenticated during startup.
+/// The command size limits while the node is starting. They are small, because clients cannot authenticate
+/// yet.
 const STARTUP_COMMAND_LIMITS: CommandLimits =
     CommandLimits { parts_max: 1 << 10, bytes_max: 64 << 10, read_ahead_max: 1 };
 const CONNECTION_LIFETIME: Duration = Duration::from_secs(30);
 
 impl RedisListener {
-    /// Reports `LOADING` to clients until `start` completes. Their connections are then closed, because their `AUTH` and
-    /// `SELECT` commands had no effect.
+    /// Replies to clients with a `LOADING` error until the future `start` completes, and returns its output.
+    /// The connections that were accepted meanwhile are then closed, so that clients reconnect and repeat
+    /// their `AUTH` and `SELECT` commands.
     pub async fn report_loading_during<T>(&mut self, start: impl Future<Output = T>) -> T {
         let started = CancellationToken::new();
         let _close_connections = started.clone().drop_guard();

@@ -26,10 +26,11 @@ use super::stats::InfoStats;
 
 /// How often the server checks whether the node has stopped being ready.
 const READINESS_INTERVAL: Duration = Duration::from_millis(100);
-/// The interval of the periodic maintenance, which includes emitting `expired` events.
+/// How often the server advances the pub/sub timers, updates the metric for session keys without a logout
+/// rule, and emits `expired` notifications.
 const MAINTENANCE_INTERVAL: Duration = Duration::from_millis(100);
-/// The command size limits for authenticated clients. A key stores at most 1 MiB, but `MSET` can write
-/// several keys.
+/// The command size limits for authenticated clients. They exceed the maximum size of one key (1 MiB),
+/// because `MSET` can write several keys.
 const COMMAND_LIMITS: CommandLimits =
     CommandLimits { parts_max: 64 << 10, bytes_max: 8 << 20, read_ahead_max: 64 };
 
@@ -41,10 +42,10 @@ pub struct RedisParts<'a> {
     pub env: Environment,
     /// The `[redis]` section of the node's configuration.
     pub config: &'a RedisConfig,
-    /// The passwords by user name. The common password is stored under the empty name. If there are no
-    /// passwords, clients do not need to authenticate.
+    /// The passwords by user name. The default user's password (`redis.password_file`) is stored under the
+    /// empty name. If there are no passwords, clients do not need to authenticate.
     pub passwords: Arc<Passwords>,
-    /// The memory budget of all client connections.
+    /// The memory budget that the input and reply buffers of all client connections share.
     pub buffers: Arc<ClientBuffers>,
 }
 

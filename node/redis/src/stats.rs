@@ -11,10 +11,11 @@ use sojourn_service::service::keys::KeyCount;
 
 use super::client::SharedState;
 
-/// The minimum time for which key counts are cached. Many clients send `INFO` each time they connect.
+/// The minimum time for which the key counts in the `INFO` reply are cached. Caching avoids frequent
+/// recounts, because many clients send `INFO` each time they connect.
 const COUNTS_TTL_MIN: Duration = Duration::from_millis(900);
-/// Key counts are cached for at least this multiple of the time that counting took, which limits the CPU
-/// share of counting.
+/// The ratio between the time for which key counts are cached and the time that it took to count the keys.
+/// With a ratio of 20, the node spends at most 5% of its time counting.
 const COUNTS_TTL_FACTOR: u32 = 20;
 
 /// The key counts by database number.
@@ -24,7 +25,8 @@ pub(super) struct InfoStats {
     /// The server's start time on the monotonic clock.
     pub(super) started_at: Duration,
     key_counts: Mutex<KeyCounts>,
-    /// The monotonic time at which the cached counts expire. The lock is held during a refresh.
+    /// The monotonic time at which the cached key counts expire. The request that recounts the keys holds
+    /// this lock, so that only one recount runs at a time.
     refresh_at: tokio::sync::Mutex<Duration>,
 }
 

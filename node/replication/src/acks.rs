@@ -13,12 +13,13 @@ use super::Consistency;
 use super::core::Message;
 use super::quorum::{QuorumTally, Quorums};
 
-/// Maximum number of writes whose confirmations are kept while no request waits for them. They are kept
-/// because a confirmation may arrive before its waiter, and a caller may wait again for a higher consistency
-/// level.
+/// The maximum number of writes whose replica confirmations are kept while no request waits for them. A
+/// confirmation may arrive before the request starts waiting, and a caller may wait again for a higher
+/// consistency level.
 const UNAWAITED_WRITES_MAX: usize = 16_384;
 
-/// Too few replicas confirmed a write in time. The write is not rolled back, and continues to replicate.
+/// The error for a write that too few replicas confirmed in time. The write is not rolled back, and continues
+/// to replicate.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("too few replicas acknowledged in time; missing by region: {missing:?}, reached: {reached:?}")]
 pub struct AckShortfall {
@@ -29,10 +30,11 @@ pub struct AckShortfall {
     pub missing: BTreeMap<String, usize>,
 }
 
-/// Identifies a write by its partition, origin and sequence number.
+/// Identifies a write by its partition, its origin (the node and run that accepted it) and its sequence
+/// number.
 pub(super) type WriteId = (Partition, Origin, u64);
 
-/// Tracks which replicas have confirmed each write of this node.
+/// Tracks which replicas have confirmed syncing each of this node's writes to disk.
 #[derive(Default)]
 pub struct Acks {
     inner: Mutex<AcksState>,
@@ -41,10 +43,11 @@ pub struct Acks {
 #[derive(Default)]
 struct AcksState {
     writes: BTreeMap<WriteId, WriteConfirmations>,
-    /// Eviction queue of writes that had no waiter when they were added, oldest first. Some may have a waiter
-    /// by now.
+    /// The writes to evict first, oldest first. Each was added while no request was waiting for it, but a
+    /// request may have started waiting since.
     unawaited_writes: VecDeque<WriteId>,
-    /// The newest layout version that each replica has reported.
+    /// The version of the newest layout (assignment of partitions to nodes) that each replica has reported
+    /// knowing.
     layout_versions: BTreeMap<ReplicaId, u64>,
 }
 
@@ -56,8 +59,8 @@ struct WriteConfirmations {
 }
 
 impl Acks {
-    /// Records the write confirmations or the layout version in a peer's message. Ignores confirmations for
-    /// other incarnations of `me`, and all other messages.
+    /// Updates the tracker from a peer's message, if the message confirms writes or reports the peer's layout
+    /// version. Ignores confirmations of writes that this node made in a different run than `me`.
     pub fn record_message(&self, me: Origin, from: ReplicaId, message: &Message) {
         match message {
             Message::Applied(applied) if applied.incarnation == me.incarnation => {
@@ -94,16 +97,18 @@ impl Acks {
         }
     }
 
-    /// Records that replica `from` knows the layout with this `version`.
+    /// Records that replica `from` knows this `version` of the layout (assignment of partitions to nodes).
     fn record_layout_version(&self, from: ReplicaId, version: u64) {
         let mut inner = self.inner.lock();
         let known = inner.layout_versions.entry(from).or_default();
         *known = version.max(*known);
     }
 
-    /// Waits until the confirmations of a write by `me` satisfy `quorums` under the current layout.
+    /// Waits until enough replicas have confirmed the write `dot` to satisfy `quorums`, which is evaluated
+    /// again whenever the membership changes.
     ///
-    /// Only confirmations count. A version vector also includes writes that a replica has not synced to disk.
+    /// Only explicit confirmations count. A replica's version vector does not, because it also includes
+    /// writes that are not yet synced to disk.
     async fn wait_for_quorums(
         &self,
         partition: Partition,

@@ -11,10 +11,10 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, broadcast, mpsc};
 
 use super::driver::{Replication, Shared};
 
-/// Maximum number of messages in the outgoing queue, and in the incoming queue. Messages are lost when a
-/// queue overflows.
+/// The maximum number of pub/sub messages in each of the two queues, outgoing and incoming. Messages are lost
+/// when a queue overflows.
 const QUEUED_MESSAGES_MAX: usize = 4_096;
-/// Maximum size of the outgoing queue, and of the incoming queue, in bytes.
+/// The maximum size of each of the two pub/sub queues, outgoing and incoming, in bytes.
 const QUEUED_BYTES_MAX: usize = 32 << 20;
 /// Maximum number of messages in one broadcast request.
 const BATCH_MESSAGES_MAX: usize = 256;
@@ -27,21 +27,22 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 pub enum Broadcast {
     /// A message published on a pub/sub channel.
     Message {
-        /// The namespace whose grants control access to the message. Empty if the sender runs an older
-        /// release.
+        /// The namespace that the message was published in, which determines who may receive it. Empty if the
+        /// sender runs an older release.
         namespace: String,
         /// The name of the channel.
         channel: Bytes,
         /// The message payload.
         message: Bytes,
     },
-    /// Announces that the sending node has subscribers. The announcement is valid for a limited time.
+    /// Announces that the sending node has pub/sub subscribers. The announcement expires unless it is
+    /// repeated.
     Listening,
 }
 
 impl Broadcast {
-    /// Maximum size of a message plus its channel name, in bytes. It leaves space for framing within the 4
-    /// MiB that every link accepts.
+    /// The maximum combined size of a message and its channel name, in bytes. It leaves space for framing
+    /// within the 4 MiB that every node accepts in one gRPC message.
     pub const BYTES_MAX: usize = 4_000_000;
 }
 
@@ -54,7 +55,8 @@ pub struct QueuedBroadcast {
 }
 
 impl QueuedBroadcast {
-    /// Reserves the size of `broadcast` from `byte_budget`. Returns `None` if the budget is too small.
+    /// Wraps `broadcast` for queuing, and reserves its size from `byte_budget`. Returns `None` if too little
+    /// of the budget is left.
     fn new(broadcast: Broadcast, byte_budget: &Arc<Semaphore>) -> Option<Self> {
         let bytes = match &broadcast {
             Broadcast::Message { channel, message, .. } => {
@@ -112,8 +114,8 @@ impl BroadcastQueues {
 }
 
 impl Replication {
-    /// Queues a broadcast for all linked peers, which receive broadcasts in order. Drops the broadcast if the
-    /// queue is full.
+    /// Queues a broadcast for all connected peers, which receive broadcasts in order. Drops the broadcast if
+    /// the queue is full.
     pub fn broadcast(&self, broadcast: Broadcast) {
         let BroadcastQueues { outgoing, outgoing_byte_budget, .. } = &self.shared.broadcasts;
         if QueuedBroadcast::new(broadcast, outgoing_byte_budget)
@@ -131,7 +133,7 @@ impl Replication {
 }
 
 impl Shared {
-    /// Sends queued broadcasts to all linked peers until replication shuts down.
+    /// Sends queued broadcasts to all connected peers until replication shuts down.
     pub(super) async fn send_broadcasts(self: Arc<Self>, mut queue: mpsc::Receiver<QueuedBroadcast>) {
         let mut batch = Vec::new();
         while self
@@ -163,7 +165,7 @@ impl Shared {
     }
 }
 
-/// Groups broadcasts, in order, into requests that each fit a link's message size limit.
+/// Groups broadcasts, in order, into requests that each stay within the gRPC message size limit.
 fn into_requests(broadcasts: impl Iterator<Item = Broadcast>) -> Vec<pb::BroadcastRequest> {
     let mut requests = Vec::new();
     let mut request = pb::BroadcastRequest::default();

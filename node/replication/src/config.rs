@@ -14,7 +14,8 @@ pub struct ReplicationConfig {
     /// The backpressure threshold. Local writes wait while a peer in the same region has more unacknowledged
     /// bytes than this.
     pub backlog_bytes_max: usize,
-    /// Maximum size of one batch before compression, in bytes. Must exceed the largest fragment.
+    /// Maximum size of one batch of log entries before compression, in bytes. Must exceed the size of the
+    /// largest single write.
     pub batch_bytes_max: usize,
     /// Maximum number of entries in one batch.
     pub batch_entries_max: usize,
@@ -24,7 +25,7 @@ pub struct ReplicationConfig {
     pub gossip_interval_ms: u64,
     /// Number of peers that each gossip round contacts.
     pub gossip_fanout: usize,
-    /// How long a peer must make no progress on an origin's writes before gossip sends it the missing
+    /// How long a peer must make no progress on one node's writes before gossip resends the missing log
     /// entries, in milliseconds. Until then, the entries are probably still in flight.
     pub gossip_stall_ms: u64,
     /// Interval between heartbeats on each link, in milliseconds.
@@ -43,13 +44,16 @@ pub struct ReplicationConfig {
     pub transfer_stall_ms: u64,
     /// Target size of the records in one transfer chunk, in bytes. A chunk may exceed it by one record.
     pub transfer_chunk_bytes_max: usize,
-    /// Maximum number of concurrent incoming transfers, from all peers together.
+    /// Maximum number of partitions that this node copies from its peers concurrently, counted across all
+    /// peers.
     pub transfers_max: usize,
     /// Maximum bytes of forwarded client requests that are in flight to one node.
     pub forward_bytes_max: usize,
     /// How long a node keeps a partition that has moved to other nodes, in milliseconds. The delay starts
-    /// once all replicas have this node's data. It must exceed `engine.sync_interval_ms` and
-    /// `engine.checkpoint_interval_ms` on every node.
+    /// once all replicas have this node's data.
+    ///
+    /// It must exceed `engine.sync_interval_ms` and `engine.checkpoint_interval_ms` on every node, so that
+    /// the replicas have written the data to disk before this node deletes it.
     pub release_after_ms: u64,
 }
 
@@ -80,7 +84,7 @@ impl Default for ReplicationConfig {
     }
 }
 
-/// A replication setting is outside its allowed range.
+/// The error for a replication setting that is outside its allowed range.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("replication.{field} is {actual}; allowed: {allowed}")]
 pub struct ReplicationConfigError {

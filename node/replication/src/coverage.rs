@@ -20,7 +20,8 @@ pub type Coverage = BTreeMap<String, RegionCoverage>;
 pub struct RegionCoverage {
     /// The number of replicas that are known to have all of the writes.
     pub holding: usize,
-    /// The number of replicas of the partition in the region, including those that rebalancing is adding.
+    /// The number of replicas of the partition in the region, including new replicas that are still being
+    /// added.
     pub replicas: usize,
     /// Whether every replica in the region has all of the writes.
     pub complete: bool,
@@ -28,15 +29,15 @@ pub struct RegionCoverage {
 
 impl Replication {
     /// Returns, for each region, how many replicas are known to have all writes in `vector`. A replica counts
-    /// if it has confirmed the write, or has reported the writes on a link that is still open.
+    /// if it has confirmed syncing them, or has reported having them on a link that is still open.
     #[must_use]
     pub fn coverage(&self, partition: Partition, vector: &VersionVector) -> Coverage {
         let membership = self.shared.membership();
         self.shared.coverage_for_membership(&membership, partition, vector)
     }
 
-    /// Waits until `is_wanted` accepts the coverage of `vector`, or until `timeout` expires. Returns the
-    /// coverage at that time in both cases.
+    /// Waits until the writes in `vector` have reached enough replicas for `is_wanted` to return `true`, or
+    /// until `timeout` expires. In both cases, returns how many replicas in each region have the writes.
     pub async fn wait_coverage(
         &self,
         partition: Partition,
@@ -66,9 +67,9 @@ impl Replication {
         self.coverage(partition, vector)
     }
 
-    /// Returns, for each region, the latest monotonic time at which this node provably had every write that
-    /// the region's replicas of `partition` had. The time is `None` if one of those replicas has not reported
-    /// yet.
+    /// Returns how recent this node's copy of `partition` is, by region. Each value is the last monotonic
+    /// time at which this node provably had every write that the region's replicas had. It is `None` if one
+    /// of those replicas has not reported yet.
     #[must_use]
     pub fn fresh_as_of(&self, partition: Partition) -> BTreeMap<String, Option<Duration>> {
         let now = self.shared.env.clock.monotonic();
@@ -95,8 +96,8 @@ impl Shared {
     }
 }
 
-/// Computes, for each region, how many replicas have all writes in `vector`. A replica counts if it has
-/// confirmed the write to `me`, or if `is_known_to_hold` returns true for it.
+/// Computes, for each region, how many replicas have all writes in `vector`. A replica counts if `acks` has
+/// its confirmation, or if `is_known_to_hold` returns `true` for it.
 #[must_use]
 pub fn coverage(
     me: Origin,
@@ -120,8 +121,8 @@ pub fn coverage(
     by_region.collect()
 }
 
-/// Returns the write that `vector` identifies, if the vector has exactly one dot and its origin is `me`. This
-/// node tracks confirmations only for its own writes.
+/// Returns the ID of the write in `vector`, if the vector has exactly one entry and `me` made that write.
+/// Returns `None` otherwise, because this node tracks confirmations only for its own writes.
 fn single_local_write(me: Origin, partition: Partition, vector: &VersionVector) -> Option<WriteId> {
     let mut dots = vector.dots.iter();
     let (origin, seq) = dots.next()?;

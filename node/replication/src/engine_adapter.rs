@@ -1,4 +1,4 @@
-//! Implements the traits that replication depends on for the real `Engine` and `Members`.
+//! Implements the traits that replication depends on for the real `Engine` and `MembershipHandle`.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -47,7 +47,7 @@ impl From<EngineError> for ReplicaError {
     }
 }
 
-/// Adapts the engine's `CommitFeed` to the `Commits` trait.
+/// Adapts the engine's `CommitFeed` to the `LocalWriteSubscription` trait.
 struct CommitFeedAdapter {
     feed: CommitFeed,
     last_skipped_count: u64,

@@ -52,7 +52,7 @@ pub enum ForwardError {
 }
 
 impl ForwardError {
-    /// Returns whether the request certainly did not run, so that even a write is safe to retry on another
+    /// Returns whether the request certainly did not run. If so, even a write is safe to retry on another
     /// node.
     #[must_use]
     pub fn is_unsent(&self) -> bool {
@@ -60,7 +60,7 @@ impl ForwardError {
     }
 }
 
-/// The `Forward` RPC, which carries the requests of gRPC clients.
+/// Selects the `Forward` RPC, which forwards gRPC clients' requests to another node.
 pub(super) struct ForwardMethod;
 
 impl StreamingMethod for ForwardMethod {
@@ -86,8 +86,8 @@ impl StreamingMethod for ForwardMethod {
 }
 
 impl Replication {
-    /// Returns whether `replica` can decrypt encrypted session IDs in forwarded requests. Returns false if it
-    /// has no open link.
+    /// Returns whether `replica` can decrypt encrypted session IDs in forwarded requests. Returns `false` if
+    /// this node has no open link to `replica`.
     #[must_use]
     pub fn supports_encrypted_ids(&self, replica: ReplicaId) -> bool {
         self.shared.supports_encrypted_ids(replica)

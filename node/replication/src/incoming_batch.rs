@@ -15,7 +15,7 @@ use super::replica::AppliedBatch;
 pub struct IncomingBatch {
     entry_count: u64,
     should_relay: bool,
-    /// The entries whose origin requested a confirmation.
+    /// The IDs of the entries whose writer has asked to be notified once they are synced to disk.
     dots_to_confirm: BTreeSet<(Partition, Origin, u64)>,
 }
 
@@ -34,8 +34,8 @@ impl IncomingBatch {
         }
     }
 
-    /// Combines the metadata with the engine's result. Returns the event for the core, and the dots to
-    /// confirm once the log is synced.
+    /// Combines the batch's metadata with the result of applying it. Returns the event for the replication
+    /// core, and the IDs of the writes to confirm once the log is synced to disk.
     #[must_use]
     pub fn finish(self, from: ReplicaId, link: u64, applied: AppliedBatch) -> (Event, Vec<(Partition, Dot)>) {
         let needs_confirmation = |(partition, dot): &(Partition, Dot)| {

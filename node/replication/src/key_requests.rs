@@ -16,13 +16,14 @@ use super::driver::{Replication, Shared};
 use super::forward::ForwardError;
 use super::request_stream::{BatchingStream, StreamingMethod};
 
-/// Handles the Redis key requests that other nodes send to this node as a partition's owner.
+/// Handles the Redis key requests that other nodes forward to this node because it commits the writes for
+/// those keys.
 pub trait KeyHandler: Send + Sync + 'static {
-    /// Serves a request for Redis keys that this node owns.
+    /// Serves a forwarded request for Redis keys whose writes this node commits.
     fn handle(self: Arc<Self>, request: pb::KeyRequest) -> BoxFuture<'static, pb::KeyResponse>;
 }
 
-/// The `Keys` RPC, which carries requests for Redis keys.
+/// Selects the `Keys` RPC, which forwards requests for Redis keys to another node.
 pub(super) struct KeysMethod;
 
 impl StreamingMethod for KeysMethod {

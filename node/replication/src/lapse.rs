@@ -10,18 +10,20 @@ use super::Consistency;
 use super::fetch::{FETCH_KEYS_MAX, PeerRecord, by_partition, read_from_quorum};
 use super::replica::Replica;
 
-/// Returns whether this node expires the idle sessions of `partition`. Only the replica with the lowest ID
-/// does, which avoids duplicate work. A failover would not help, because every replica must respond.
+/// Returns whether `me` is responsible for expiring the idle sessions of `partition`. Only the replica with
+/// the lowest ID is, which avoids duplicate work. No other replica takes over while it is down, because
+/// expiry needs a response from every replica anyway.
 fn is_lapse_coordinator(membership: &Membership, me: ReplicaId, partition: Partition) -> bool {
     let replicas = membership.layout.write_replicas(partition);
     replicas.and_then(|replicas| replicas.values().flatten().min()) == Some(&me)
 }
 
-/// Expires the sessions in `keys` that are idle on every replica, and returns how many it expired.
+/// Expires the sessions in `keys` that have exceeded their idle timeout on every replica, and returns how
+/// many it expired.
 ///
 /// Skips partitions in which this node is not the replica with the lowest ID. Also skips a batch of keys if
 /// any replica does not respond within `timeout`. `fetch_heads` returns a replica's newest layout version,
-/// and its records for the keys without their content.
+/// and the metadata of its records for the keys.
 pub async fn lapse_idle<Answer: Future<Output = Option<(u64, Vec<PeerRecord>)>>>(
     engine: &dyn Replica,
     membership: &MembershipWatch,
@@ -60,8 +62,9 @@ pub async fn lapse_idle<Answer: Future<Output = Option<(u64, Vec<PeerRecord>)>>>
     expired_count
 }
 
-/// Expires each session in `keys` that is idle according to `heads`, and returns how many it expired. `heads`
-/// contains one response after another, each with one item per key in the order of `keys`.
+/// Expires each session in `keys` that is idle according to the other replicas' session metadata in `heads`,
+/// and returns how many it expired. `heads` is the concatenation of the replicas' responses. Each response
+/// has one item per key, in the order of `keys`.
 async fn lapse_using_heads(
     engine: &dyn Replica,
     partition: Partition,

@@ -42,23 +42,26 @@ pub fn required_replicas(
     regions.map(|(name, replicas)| (name.clone(), required_in(name, replicas))).collect()
 }
 
-/// The quorums that one request must reach under a given layout.
+/// The number of replicas in each region that must respond to one request, for a given assignment of
+/// partitions to nodes.
 #[derive(Clone, Debug)]
 pub(super) struct Quorums {
-    /// The newest layout version that this node knows. Replicas that know a newer layout do not count,
-    /// because they may have sent their sync points to the new replicas before this request.
+    /// The version of the newest layout (assignment of partitions to nodes) that this node knows. A replica
+    /// that knows a newer layout does not count toward the quorum, because the new replicas may have synced
+    /// from it before this request arrived.
     layout_version: u64,
-    /// The current replica set and, during rebalancing, the next one, each with its required count per
-    /// region. A request must satisfy all of them.
+    /// The replica sets that must each reach a quorum, with the required count per region. These are the
+    /// current replicas and, during rebalancing, the future ones.
     quorum_sets: Vec<(RegionReplicas, BTreeMap<String, usize>)>,
     /// All replicas that can count toward a quorum.
     replicas: RegionReplicas,
 }
 
-/// A request's progress toward its quorums.
+/// The number of replicas that have responded to a request, and the number that are still needed for its
+/// quorum.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct QuorumTally {
-    /// The number of replicas that count toward the quorums, by region.
+    /// The number of replicas that have responded and count toward the quorum, by region.
     pub(super) reached: BTreeMap<String, usize>,
     /// The number of replicas that are still needed, by region. Regions with enough replicas are omitted.
     pub(super) missing: BTreeMap<String, usize>,
@@ -84,7 +87,8 @@ impl Quorums {
         Some(Self { layout_version: layout.newest_version(), quorum_sets, replicas })
     }
 
-    /// Returns the replicas in the regions from which at least one replica is required.
+    /// Returns the replicas to query, which are all replicas in the regions that must contribute to the
+    /// quorum.
     pub(super) fn candidate_replicas(&self) -> impl Iterator<Item = ReplicaId> {
         let is_required = |region: &String| {
             self.quorum_sets.iter().any(|(_, needed)| needed.get(region).is_some_and(|count| *count > 0))
@@ -92,8 +96,8 @@ impl Quorums {
         self.replicas.iter().filter(move |(region, _)| is_required(region)).flat_map(|(_, ids)| ids).copied()
     }
 
-    /// Counts the replicas for which `has_responded` returns true. Excludes a replica if `layout_version_of`
-    /// reports a newer layout than the one that these quorums are based on.
+    /// Counts the replicas for which `has_responded` returns `true`. Excludes a replica if
+    /// `layout_version_of` shows that it knows a newer assignment of partitions than this node does.
     pub(super) fn tally(
         &self,
         has_responded: impl Fn(ReplicaId) -> bool,

@@ -80,8 +80,8 @@ pub async fn wait_acks(
     }
 }
 
-/// Awaits a replica's `response`, with a short timeout if the replica has no open link to this node and may
-/// be down. Returns `None` if the timeout expires.
+/// Awaits a replica's `response`. If `is_linked` is `false`, the replica may be down, so the wait has a short
+/// timeout. Returns `None` if that timeout expires.
 pub async fn timeout_if_unlinked<T>(is_linked: bool, response: impl Future<Output = Option<T>>) -> Option<T> {
     if is_linked {
         return response.await;
@@ -90,8 +90,8 @@ pub async fn timeout_if_unlinked<T>(is_linked: bool, response: impl Future<Outpu
 }
 
 impl Shared {
-    /// Fetches one record from `replica`. Returns the replica's newest layout version and the record, or
-    /// `None` if the fetch fails.
+    /// Fetches one record from `replica`. Returns the version of the newest layout (assignment of partitions
+    /// to nodes) that the replica knows, and the record. Returns `None` if the fetch fails.
     pub(super) async fn fetch_state(&self, replica: ReplicaId, key: Key) -> Option<(u64, Vec<PeerRecord>)> {
         let keys = [key];
         let fetched = async { self.fetch_from(replica, &keys, FetchScope::State).await.ok() };

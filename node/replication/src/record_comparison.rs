@@ -80,8 +80,8 @@ async fn compare_partition<Answer: Future<Output = Option<(u64, Vec<PeerRecord>)
 
 /// Returns whether the `remote` record contains all data of the `local` record.
 ///
-/// A missing remote record also counts if the replica has received all of `local_writes`. In that case the
-/// replica has deleted the record, and replicas delete only records that have ended.
+/// Also returns `true` if the remote replica has no record although it has received all of `local_writes`. It
+/// must then have deleted the record, which replicas do only after the session has ended.
 fn is_contained_in(local: &Bytes, remote: &PeerRecord, local_writes: &VersionVector) -> bool {
     let Some(state) = &remote.state else {
         return !remote.held_in_part && covers(&remote.vector, local_writes);

@@ -14,19 +14,21 @@ use tokio::sync::futures::Notified;
 use super::core::{Event, LeaseState, Topology};
 use super::driver::Replication;
 
-/// A request extends lease renewal if the renewal would otherwise stop within this time.
+/// If lease renewal is about to stop within this time for lack of activity, the next Redis request extends
+/// it.
 const RENEWAL_LEAD_TIME: Duration = Duration::from_secs(1);
 
 /// The node that commits a partition's Redis writes in this region.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Owner {
-    /// This node owns the partition.
+    /// This node commits the partition's Redis writes.
     ThisNode,
-    /// Another node of the region owns the partition.
+    /// Another node of the region commits the partition's Redis writes.
     Peer(ReplicaId),
-    /// A node that runs the previous release, which supports only session requests.
+    /// The partition's owner runs the previous release, which accepts forwarded session requests but not
+    /// Redis key requests.
     LegacyPeer(ReplicaId),
-    /// No replica in this region currently claims the partition.
+    /// No replica in this region currently accepts Redis writes for the partition.
     Unowned,
 }
 
@@ -36,7 +38,8 @@ struct PartitionRoute {
     has_local_replica: bool,
 }
 
-/// A snapshot of this node's leases and of each partition's owner in the region.
+/// A snapshot of which node in the region commits each partition's Redis writes, and of how long this node
+/// may read and write locally.
 #[derive(Debug, Default)]
 pub struct RegionView {
     leases: LeaseState,
@@ -46,13 +49,13 @@ pub struct RegionView {
 }
 
 impl RegionView {
-    /// Returns the node that owns the Redis keys of `partition` in this region.
+    /// Returns the node that commits the Redis writes of `partition` in this region.
     pub fn owner(&self, partition: Partition) -> Owner {
         self.routes.get(usize::from(partition.0)).map_or(Owner::Unowned, |route| route.owner)
     }
 
-    /// Returns whether this node's replica of `partition` is guaranteed to have every acknowledged write at
-    /// `now`.
+    /// Returns whether this node may serve Redis reads of `partition` from its own copy at time `now`. That
+    /// requires a guarantee that the copy has every write that the region has acknowledged.
     #[inline]
     pub fn may_read(&self, partition: Partition, now: Duration) -> bool {
         // An owner that runs the previous release acknowledges writes without waiting for this node.
@@ -72,8 +75,8 @@ impl RegionView {
         self.leases.write_until
     }
 
-    /// Returns whether `replica` still claims ownership of partitions in this region, as far as this node
-    /// knows.
+    /// Returns whether `replica` still claims the right to commit Redis writes in this region, as far as this
+    /// node knows.
     pub fn is_claimant(&self, replica: ReplicaId) -> bool {
         self.leases.claimants.contains(&replica)
     }
@@ -88,32 +91,34 @@ impl RegionView {
         self.has_other_regions
     }
 
-    /// Returns whether a key that this region's owner does not have may exist on another node. That is
-    /// possible if there are other regions, or if a neighbor has no ownership claim.
+    /// Returns whether a Redis key may exist on another node even though the node that commits its writes
+    /// does not have it. That is possible if there are other regions, or if a node of this region currently
+    /// accepts no Redis writes.
     pub fn may_miss_keys(&self) -> bool {
         self.has_other_regions || !self.all_neighbors_are_claimants
     }
 }
 
-/// The region view and its notifications. The driver updates the view, and the request service reads it.
+/// The current partition owners and leases of the region, and the notifications that Redis requests wait for.
+/// Replication updates this state, and the request service reads it.
 #[derive(Default)]
 pub(super) struct RegionState {
-    /// The current leases and owners. Writers hold the read lock while they apply a write, so a change of
-    /// owner waits for them.
+    /// The current leases, and the node that commits each partition's Redis writes. Writers hold the read
+    /// lock while they apply a write, so a change of owner waits until they have finished.
     view: RwLock<RegionView>,
     view_changed: Notify,
-    /// Notified when a neighbor may have acknowledged writes.
+    /// Notified when another node of the region may have acknowledged this node's writes.
     pub(super) writes_acked: Notify,
-    /// Notified when a request waits for a write to reach the neighbors, so that the write is pushed without
-    /// delay.
+    /// Notified when a request is waiting for its write to reach the region's other replicas. The write is
+    /// then sent immediately, instead of waiting to be batched.
     pub(super) push_requested: Notify,
-    /// Notified when the core needs its next tick sooner than scheduled.
+    /// Notified when the replication core's timer must fire sooner than scheduled.
     pub(super) tick_rescheduled: Notify,
 }
 
 impl RegionState {
-    /// Updates the view and wakes its waiters. Must be called with the core locked, after each event that can
-    /// change the leases.
+    /// Stores the new leases and partition owners, and wakes the tasks that wait for a change. Must be called
+    /// with the replication core locked, after each event that can change the leases.
     pub(super) fn publish(&self, leases: LeaseState, topology: &Topology, is_new_topology: bool) {
         // Most events change nothing. Check under the read lock first, because the write lock blocks all
         // requests.
@@ -137,8 +142,9 @@ impl RegionState {
     }
 }
 
-/// Returns the route of every partition. Its owner is its first replica in the region that claims ownership
-/// or runs the previous release.
+/// Determines, for every partition, which node commits its Redis writes and whether this node has a replica.
+/// The owner is the partition's first replica in the region that claims ownership or runs the previous
+/// release.
 fn compute_routes(leases: &LeaseState, layout: &Layout, topology: &Topology) -> Vec<PartitionRoute> {
     let me = topology.me().replica;
     let owner = |replica: &ReplicaId| match leases.claimants.contains(replica) {
@@ -157,14 +163,17 @@ fn compute_routes(leases: &LeaseState, layout: &Layout, topology: &Topology) -> 
 }
 
 impl Replication {
-    /// Sets whether this node serves requests. Only a node that serves requests may own partitions.
+    /// Sets whether this node serves requests. Only a serving node may become the owner that commits a
+    /// partition's Redis writes.
     pub fn set_serving(&self, is_serving: bool) {
         self.shared.handle_event(Event::ServingChanged(is_serving));
     }
 
-    /// Returns the current region view, and keeps the leases renewed for a few more seconds.
+    /// Returns the region's current partition owners and this node's leases. Calling it also keeps the leases
+    /// renewed for a few more seconds.
     ///
-    /// Do not hold the guard across an await, or while calling any other method of `Replication`.
+    /// Do not hold the guard across an await, or while calling any other method of `Replication`. Those
+    /// methods may need the write lock to update the view.
     pub fn region_view(&self, now: Duration) -> RwLockReadGuard<'_, RegionView> {
         let region = &self.shared.region;
         let view = region.view.read();
@@ -184,19 +193,21 @@ impl Replication {
     }
 
     /// Fetches the record for `key` from another replica. Returns empty bytes if the replica has no such
-    /// record. Returns `None` if the replica does not respond, or has only a partial record.
+    /// record. Returns `None` if the replica does not respond, or if the record may exist but the replica
+    /// cannot return all of it.
     pub async fn fetch_record(&self, replica: ReplicaId, key: Key) -> Option<Bytes> {
         let fetched = self.shared.fetch_state(replica, key).await?.1.pop()?;
         fetched.state.or_else(|| (!fetched.held_in_part).then(Bytes::new))
     }
 
-    /// Returns a future that completes the next time the region view changes.
+    /// Returns a future that completes the next time the region's partition owners or this node's leases
+    /// change.
     pub fn region_changed(&self) -> Notified<'_> {
         self.shared.region.view_changed.notified()
     }
 
     /// Waits until no replica in this region can serve a read that misses these local `writes`. Returns
-    /// whether another replica has each of the writes in memory.
+    /// `true` if every write has also reached the memory of at least one other replica.
     pub async fn wait_for_region(&self, writes: &[(Partition, u64)]) -> bool {
         let shared = &self.shared;
         let written_at = shared.env.clock.monotonic();

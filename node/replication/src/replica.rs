@@ -10,7 +10,7 @@ use sojourn_storage::engine::{ClockVerdict, DiskWatermark, Gap, LogEntry, LogPag
 
 use super::core::{ClockBounds, LocalState};
 
-/// An engine operation failed, for example because of a disk failure.
+/// The error for a failed storage engine or membership operation, such as after a disk failure.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct ReplicaError(pub String);
@@ -18,8 +18,8 @@ pub struct ReplicaError(pub String);
 /// The result of applying a batch of replicated entries.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AppliedBatch {
-    /// The dots of the entries that the engine now has, including duplicates. Rejected and deferred entries
-    /// are omitted.
+    /// The IDs of the batch's entries that the engine now has, including duplicates. Omits entries that were
+    /// rejected, or held back because their timestamps are too far in the future.
     pub present: Vec<(Partition, Dot)>,
     /// The entries that the engine did not have before, in order.
     pub new: Vec<Arc<LogEntry>>,
@@ -28,15 +28,16 @@ pub struct AppliedBatch {
 /// A replica's copy of one record, with version vectors that describe which writes it contains.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FullState {
-    /// The encoded record. `None` if the replica has no record, or only a partial one.
+    /// The encoded record. `None` if the replica does not have the record, or has only some of its writes.
     pub state: Option<Bytes>,
-    /// The partition's version vector from before the read. The state contains every write to the record that
+    /// The partition's version vector from before the read. `state` contains every write to the record that
     /// this vector includes.
     pub vector: VersionVector,
-    /// An upper bound on the writes that the state may contain.
+    /// An upper bound on the writes that `state` may contain, as the highest sequence number per writing
+    /// node.
     pub seen: VersionVector,
-    /// Whether the record may exist even though `state` is `None`. True if the replica has a partial record,
-    /// has lost the record, or has rejected or skipped any entry of the partition.
+    /// Whether the record may exist even though `state` is `None`. True if the replica has only some of the
+    /// record's writes, has lost the record, or has rejected or skipped any log entry of the partition.
     pub held_in_part: bool,
 }
 
@@ -55,32 +56,37 @@ pub trait Commits: Send {
     /// Returns the writes committed since the last call. Waits if there are none.
     async fn next(&mut self) -> NewEntries;
 
-    /// Waits for a write that needs confirmations from other replicas. May also return spuriously.
+    /// Waits until this node commits a write that other replicas must confirm, and that should therefore be
+    /// sent without delay. May also return spuriously.
     async fn urgent(&mut self);
 }
 
-/// A subscription to the keys of records that must be checked with other replicas, such as partial records or
-/// idle sessions.
+/// A subscription to the keys of records that must be checked with other replicas, such as incomplete records
+/// or sessions that appear to be idle.
 #[async_trait]
 pub trait KeySubscription: Send {
     /// Waits for keys and returns the next batch. Each key is returned at least once.
     async fn next(&mut self) -> Vec<Key>;
 }
 
-/// This node's local copy of the data, as replication uses it. The engine implements this trait.
+/// The storage operations that replication needs on this node's local data. The storage engine implements
+/// this trait.
 #[async_trait]
 pub trait Replica: LocalState + Send + Sync + 'static {
-    /// Returns this node's origin: its replica ID and current incarnation.
+    /// Returns the identity under which this node accepts writes: its replica ID and its current incarnation
+    /// (restart number).
     fn origin(&self) -> Origin;
 
-    /// Skips the missing entries of `gap`, which no node has anymore, so that the version vector can advance.
+    /// Skips `gap`, a range of missing log entries that no node has anymore, so that the version vector can
+    /// advance.
     fn pass_over(&self, gap: Gap);
 
     /// Drops partitions that have moved to other nodes. They leave memory immediately, and are deleted from
     /// disk later.
     fn release(&self, partitions: Vec<Partition>);
 
-    /// Returns the maximum allowed clock skew, and the minimum time that this node's wall clock must show.
+    /// Returns the maximum allowed clock skew, and the latest wall-clock time recorded on disk before
+    /// startup.
     fn clock_bounds(&self) -> ClockBounds;
 
     /// Records the result of comparing this node's clock with its peers' clocks.
@@ -89,31 +95,35 @@ pub trait Replica: LocalState + Send + Sync + 'static {
     /// Subscribes to the writes that this node commits from now on.
     fn commits(&self) -> Box<dyn Commits>;
 
-    /// Subscribes to the keys of partial records, whose full state must be fetched from other replicas.
+    /// Subscribes to the keys of partial records, of which this node has only some writes. Their full state
+    /// must be fetched from other replicas.
     fn partial_keys(&self) -> Box<dyn KeySubscription>;
 
     /// Subscribes to the keys of sessions that appear to have exceeded their idle timeout.
     fn idle_keys(&self) -> Box<dyn KeySubscription>;
 
-    /// Returns a record's head: its encoded state without the content. Partial records also have a head.
+    /// Returns the encoded metadata of a record, without its content. This works even if this node has only
+    /// some of the record's writes.
     async fn head(&self, key: Key) -> Result<Option<Bytes>, ReplicaError>;
 
-    /// Expires a session if it is idle according to both the local record and the `heads` of all other
-    /// replicas. Returns whether the session was expired.
+    /// Expires a session if it has exceeded its idle timeout according to both the local record and `heads`,
+    /// the session's metadata from all other replicas. Returns whether the session was expired.
     async fn lapse(&self, key: Key, heads: Vec<Bytes>) -> Result<bool, ReplicaError>;
 
-    /// Returns the keys of up to `items_max` records in `partition` that are currently partial.
+    /// Returns the keys of up to `items_max` partial records in `partition`. A record is partial if this node
+    /// has only some of its writes.
     fn partials(&self, partition: Partition, items_max: usize) -> Vec<Key>;
 
-    /// Returns an upper bound on the writes in any record of `partition`, including writes whose log entries
-    /// have not arrived.
+    /// Returns an upper bound on the writes that the records of `partition` contain. It includes writes that
+    /// arrived inside a copied record, before their log entries.
     fn seen_in_records(&self, partition: Partition) -> VersionVector;
 
-    /// Abandons the repair of a lost record, if possible, after a peer with the version vector `vector` has
-    /// reported no record for `key`.
+    /// Stops trying to restore a record that this node has lost, if a peer has provably deleted it. Returns
+    /// whether the repair was abandoned.
     ///
-    /// If `vector` includes every write that was lost, the peer has deleted the record, so there is nothing
-    /// to restore. Returns whether the repair was abandoned.
+    /// Call this after a peer with the version vector `vector` has reported no record for `key`. If `vector`
+    /// includes every lost write, the peer once had the record and has deleted it, so there is nothing to
+    /// restore.
     async fn forgo(&self, key: Key, vector: &VersionVector) -> Result<bool, ReplicaError>;
 
     /// Merges entries from other nodes and appends them to the log. An error means that the engine cannot
@@ -127,12 +137,12 @@ pub trait Replica: LocalState + Send + Sync + 'static {
     /// is any.
     async fn read_log(&self, ranges: &[LogRange], bytes_max: usize) -> LogPage;
 
-    /// Removes retired origins from a partition's version vector. The records must already contain all writes
-    /// of those origins.
+    /// Removes the origins (past runs of nodes) in `floors` from a partition's version vector. The records
+    /// must already contain all writes of those origins.
     fn retire_origins(&self, partition: Partition, floors: RetiredOrigins);
 
-    /// Checks whether the disk was restored from an old snapshot, by comparing it with the mark that a peer
-    /// remembers.
+    /// Checks whether the disk was restored from an old snapshot. `remembered` is the high-water mark that
+    /// the disk had reached before the restart, according to a peer.
     fn check_for_rollback(&self, remembered: DiskWatermark);
 
     /// Sets the monotonic time until which this node may serve requests from its own state.
@@ -141,8 +151,8 @@ pub trait Replica: LocalState + Send + Sync + 'static {
     /// Delays local writes until the monotonic time `until`. A zero duration ends the delay.
     fn throttle_writes(&self, until: Duration);
 
-    /// Merges whole records from a peer. If `covered` says that they complete a partition transfer, also
-    /// advances the partition's version vector after the merge.
+    /// Merges whole records from a peer. `covered` describes which writes the records contain. If it marks
+    /// the end of a partition transfer, the partition's version vector also advances.
     async fn merge_states(
         &self,
         partition: Partition,
@@ -161,10 +171,10 @@ pub trait Replica: LocalState + Send + Sync + 'static {
     /// Returns the number of records in `partition`.
     fn record_count(&self, partition: Partition) -> u64;
 
-    /// Returns the encoded record for `key`, in the same form as [`Self::scan`].
+    /// Returns the encoded record for `key`, in the same encoding that [`Self::scan`] returns.
     async fn encoded_record(&self, key: Key) -> Result<Option<Bytes>, ReplicaError>;
 
-    /// Returns the full state of one record, with the version vectors that describe it.
+    /// Returns one encoded record, with version vectors that describe which writes it contains.
     async fn read(&self, key: Key) -> Result<FullState, ReplicaError>;
 
     /// Makes all data durable, including records that were merged without a log entry.
@@ -174,12 +184,12 @@ pub trait Replica: LocalState + Send + Sync + 'static {
 /// Reports replication events to the membership module.
 #[async_trait]
 pub trait SyncReports: Send + Sync + 'static {
-    /// Reports that this node has all data that it needs for the layout `layout_version`. Repeating the
-    /// report is harmless.
+    /// Reports that this node has all data of the partitions that layout `layout_version` assigns to it.
+    /// Repeating the report is harmless.
     async fn report_synced(&self, layout_version: u64) -> Result<(), ReplicaError>;
 
-    /// Reports that the link to a peer has closed. The peer may return at a new address, or with an empty
-    /// disk.
+    /// Reports that the link to a peer has closed, so that the membership module can rediscover the peer. It
+    /// may return at a new address, or with an empty disk.
     fn link_lost(&self, _peer: ReplicaId) {}
 }
 

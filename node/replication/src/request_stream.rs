@@ -46,7 +46,8 @@ pub(super) struct RequestStreams<M: StreamingMethod>(Arc<Mutex<BTreeMap<ReplicaI
 
 /// An open stream of requests to one peer.
 struct RequestStream<M: StreamingMethod> {
-    /// The queue of requests to send. `byte_budget` limits its size.
+    /// The queue of requests to send. The channel is unbounded, but `in_flight_byte_budget` limits the total
+    /// size of its requests.
     requests: mpsc::UnboundedSender<M::Request>,
     waiters: Mutex<ResponseWaiters<M::Response>>,
     byte_budget: Arc<Semaphore>,
@@ -65,12 +66,12 @@ struct ResponseWaiters<R> {
 enum StreamEnd {
     /// The peer closed the stream after responding to every request that it accepted.
     Graceful,
-    /// The stream ended in any other way, so a request without a response may have run.
+    /// The stream failed or was closed by this node, so a request without a response may have run.
     Broken,
 }
 
-/// A guard for an in-flight request. Dropping it unregisters the waiter, and probes the peer if no response
-/// has arrived.
+/// A guard for an in-flight request. Dropping it stops the wait for the response. If no response has arrived,
+/// dropping it also starts a health check of the peer.
 struct InFlightRequest<'a, M: StreamingMethod> {
     shared: &'a Arc<Shared>,
     peer: ReplicaId,
@@ -186,7 +187,8 @@ impl<M: StreamingMethod> RequestStreams<M> {
 }
 
 impl<R> ResponseWaiters<R> {
-    /// Registers a waiter and returns its new request ID. Returns `None` if the stream has ended.
+    /// Registers `response` as the channel for a new request's response, and returns the request's ID.
+    /// Returns `None` if the stream has ended.
     fn register(&mut self, response: oneshot::Sender<R>) -> Option<u64> {
         if self.stream_end.is_some() {
             return None;
@@ -220,8 +222,8 @@ impl<M: StreamingMethod> RequestStream<M> {
     }
 }
 
-/// A stream that packs the items of a queue into gRPC messages. Items that are already queued share one
-/// message.
+/// A stream that packs the items of a queue into gRPC messages. Each message takes the items that are already
+/// queued, without waiting for more.
 pub(super) struct BatchingStream<T, M> {
     pub(super) queue: mpsc::UnboundedReceiver<T>,
     pub(super) build_message: fn(Vec<T>) -> M,

@@ -10,7 +10,7 @@ pub(super) fn zigzag(value: i64) -> u64 {
     ((value << 1) ^ (value >> 63)) as u64
 }
 
-/// Decodes a value that [`zigzag`] encoded.
+/// Decodes a value that [`zigzag_encode`] encoded.
 pub(super) fn unzigzag(value: u64) -> i64 {
     ((value >> 1) as i64) ^ -((value & 1) as i64)
 }

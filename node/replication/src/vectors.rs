@@ -18,7 +18,7 @@ use super::varint::{self, ReadError, Reader};
 /// Version vectors by partition.
 pub type PartitionVectors = BTreeMap<Partition, VersionVector>;
 
-/// The encoded version vectors are malformed.
+/// The error for encoded version vectors that are malformed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the version vectors are malformed")]
 pub struct VectorsError;

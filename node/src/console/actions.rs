@@ -17,7 +17,7 @@ use tonic::{Code, Request, Status};
 use super::login::{ConsoleError, node_starting_error};
 use super::{Console, SharedConsole};
 
-/// The timeout for the gRPC request behind a console action.
+/// The timeout for the gRPC request that the console sends to carry out an operator's action.
 const ACTION_TIMEOUT: Duration = Duration::from_secs(15);
 
 #[derive(Deserialize)]
@@ -30,6 +30,7 @@ pub(super) struct ExplainParams {
 #[derive(Serialize)]
 pub(super) struct ExplanationView {
     partition: u32,
+    /// Whether the session is still valid, as display text.
     liveness: String,
     created_at_ms: u64,
     expires_at_ms: u64,
@@ -40,13 +41,19 @@ pub(super) struct ExplanationView {
 
 #[derive(Serialize)]
 struct WriteView {
+    /// When the write was made, in milliseconds since the Unix epoch, or 0 if that is not recorded.
     at_ms: u64,
     kind: String,
+    /// The name of the attribute, counter or set that was written, or the reason for a revocation.
     name: String,
+    /// The name of the node that accepted the write.
     node: String,
     region: String,
+    /// Whether the write is still in effect, and why, as display text.
     verdict: String,
+    /// The size of the written value in bytes or, for a set, the number of members.
     size: u64,
+    /// The amount that was added, if the write changed a counter.
     amount: Option<i64>,
 }
 
@@ -54,16 +61,20 @@ struct WriteView {
 struct ReplicaView {
     name: String,
     region: String,
+    /// How this replica's copy of the session compares with the merged state of all replicas, as display
+    /// text.
     comparison: String,
 }
 
-/// The JSON body of a request to plan or apply a change to one node.
+/// The JSON body of a request to drain, return to service, remove or reweight one node, or to preview that
+/// change.
 #[derive(Deserialize)]
 pub(super) struct NodeChangeParams {
     node: String,
     action: NodeChangeAction,
     #[serde(default)]
     weight: u32,
+    /// Whether to remove the node even if some partitions would be left without a reachable replica.
     #[serde(default)]
     accept_loss: bool,
 }
@@ -72,16 +83,19 @@ pub(super) struct NodeChangeParams {
 #[serde(rename_all = "lowercase")]
 enum NodeChangeAction {
     Drain,
+    /// Cancels a drain, and returns the node to service.
     Return,
     Remove,
     Reweight,
 }
 
-/// The predicted effects of a node change, as JSON for the console.
+/// The predicted effects of draining, removing or otherwise changing a node, as JSON for the console.
 #[derive(Serialize)]
 pub(super) struct ChangePlanView {
     moved_partitions: usize,
+    /// The number of partitions that would be left without a reachable replica.
     lost_partitions: usize,
+    /// The number of writes from the affected node that the responding node knows it is missing.
     missing_entries: u64,
     regions: Vec<RegionPlanView>,
 }
@@ -89,7 +103,9 @@ pub(super) struct ChangePlanView {
 #[derive(Serialize)]
 struct RegionPlanView {
     region: String,
+    /// The lowest replica count of any partition in the region before the change.
     replicas: u32,
+    /// The lowest replica count of any partition in the region after the change.
     replicas_after: u32,
 }
 

@@ -68,7 +68,7 @@ pub(super) struct Logins {
 
 struct Login {
     last_used_at: Duration,
-    /// Canceled when the console password changes, which invalidates this login.
+    /// A token that is canceled when the console password changes, which invalidates this login.
     password_changed: CancellationToken,
 }
 
@@ -87,7 +87,8 @@ impl Logins {
         !self.password.is_empty()
     }
 
-    /// Fails unless the request has a valid login. Otherwise, resets that login's idle timeout.
+    /// Checks that the request has a valid login cookie, and resets that login's idle timeout. Returns a 401
+    /// error if it has none.
     pub(super) fn require_login(&self, headers: &HeaderMap) -> Result<(), ConsoleError> {
         self.with_login(headers, |login| login.last_used_at = self.env.clock.monotonic())
             .ok_or_else(login_required_error)

@@ -27,8 +27,8 @@ use tonic::service::Routes;
 use self::login::Logins;
 use self::status_poller::StatusPoller;
 
-/// The maximum number of open event streams, counted separately for anonymous and logged-in viewers. At the
-/// limit, a new stream evicts the oldest.
+/// The maximum number of concurrent event streams to console pages. Anonymous and logged-in viewers each have
+/// this limit. At the limit, a new stream closes the oldest one.
 const VIEWERS_MAX: usize = 32;
 
 /// The dependencies for constructing a `Console`.
@@ -43,11 +43,12 @@ pub struct ConsoleParts {
     pub channels: Arc<dyn PeerChannels>,
     /// The process's logging handle, for showing recent log lines.
     pub logs: Option<Arc<Logs>>,
-    /// The console password, stored under the empty user name. Without it, nobody can log in.
+    /// The console password, in a password set whose only user name is the empty string. If the set is empty,
+    /// nobody can log in.
     pub password: Arc<Passwords>,
-    /// Whether viewing the cluster state and the log requires a login.
+    /// Whether a visitor must log in to view the cluster state and the node's log messages.
     pub viewers_need_login: bool,
-    /// The access control state, which slows down password guessing.
+    /// The node's access control, which the console uses to slow down repeated failed logins.
     pub access: Arc<Access>,
     /// The clock, randomness, network and task spawner, all of which the simulator replaces.
     pub env: Environment,
@@ -59,7 +60,8 @@ pub struct Console {
     status_poller: StatusPoller,
     logins: Logins,
     logs: Option<Arc<Logs>>,
-    /// The stream slots for viewers without a login, or `None` if viewing requires a login.
+    /// Limits the concurrent event streams of viewers who are not logged in. It is `None` if viewing requires
+    /// a login.
     anonymous_slots: Option<Arc<EvictingSlots>>,
     operator_slots: Arc<EvictingSlots>,
 }
@@ -90,11 +92,12 @@ impl Console {
     }
 }
 
-/// The console, which is set once the node has started.
+/// A shared cell for the web console. It is empty until the node has started.
 pub(crate) type SharedConsole = Arc<std::sync::OnceLock<Console>>;
 
-/// Builds the routes for the console page and its API. They accept only requests whose host is an IP address,
-/// `localhost` or one of `hosts`.
+/// Builds the routes for the console page and its API. To prevent DNS rebinding attacks, they accept only
+/// requests whose `Host` header is an IP address, `localhost` or one of `hosts`, and browser requests that
+/// came through an HTTPS proxy.
 pub(crate) fn routes(console: SharedConsole, hosts: Arc<[String]>) -> Router {
     Router::new()
         .route("/", get(page::serve_index))

@@ -5,19 +5,21 @@ use sojourn_membership::{Membership, Node, NodeState};
 use sojourn_model::session::ReplicaId;
 use sojourn_proto::cluster::v1::{GetStatusResponse, PeerStatus};
 
-/// A snapshot of the cluster's layout and of every node's status.
+/// A snapshot of the cluster for the console: the version of its partition layout, and every node's status.
 #[derive(Debug, Serialize)]
 pub(super) struct ClusterState {
+    /// When the snapshot was taken, in milliseconds since the Unix epoch.
     at_ms: u64,
     pub cluster_id: String,
     /// The name of the node that serves the console.
     here: String,
     layout_version: u64,
-    /// The version of the next layout, or 0 if no rebalancing is in progress.
+    /// The version of the partition layout that the cluster is rebalancing to, or 0 if no rebalancing is in
+    /// progress.
     next_layout_version: u64,
     partition_count: u32,
     replicas_per_region: u32,
-    /// The names of the nodes that must finish syncing before the next layout takes effect.
+    /// The names of the nodes that must finish copying their new partitions before the rebalancing completes.
     unsynced: Vec<String>,
     pub nodes: Vec<NodeView>,
 }
@@ -31,6 +33,7 @@ pub(super) struct NodeView {
     state: &'static str,
     voter: bool,
     leader: bool,
+    /// The reason why the node's status could not be fetched, if the request failed.
     error: Option<String>,
     pub status: Option<StatusView>,
 }
@@ -42,26 +45,30 @@ pub(super) struct StatusView {
     warnings: Vec<String>,
     version: String,
     uptime_ms: u64,
-    /// The number of live sessions, or `None` if the node cannot count them at the moment.
+    /// The number of sessions that are currently valid, or `None` if the node cannot count them at the
+    /// moment.
     live_sessions: Option<u64>,
+    /// The size of the records in memory, in bytes.
     resident_bytes: u64,
     cache_bytes_max: u64,
     disk_bytes: u64,
     cpu_us_total: u64,
     cores: u32,
+    /// The total number of requests that used a session ID after a rotation had invalidated it.
     replays_total: u64,
     wan_sent_bytes_total: u64,
     clock_offset_ms: i64,
     certificate_expires_at_ms: u64,
-    /// The number of partitions that the node must sync for the next layout, and how many of those it has
-    /// synced.
+    /// The node's rebalancing progress: the number of partitions that it must copy from other nodes, and how
+    /// many of those it has copied.
     sync: Option<(u32, u32)>,
     /// The number of partitions that have moved to other nodes, but that this node still stores.
     handed_over_partitions: u32,
-    /// The number of sessions that have ended, by cause.
+    /// The number of sessions that have expired or were revoked, by cause.
     ends: EndedSessionsView,
-    /// The node's revocation lag for each region.
+    /// For each region, how far this node may be behind on that region's logouts.
     revocations_ages: Vec<RevocationLagView>,
+    /// The upper bounds of the latency histogram buckets in `calls`, in microseconds.
     duration_bounds_us: Vec<u64>,
     /// The request latency histograms, by method and outcome.
     calls: Vec<RequestLatencyView>,
@@ -70,7 +77,9 @@ pub(super) struct StatusView {
 
 #[derive(Debug, Default, Serialize)]
 struct EndedSessionsView {
+    /// The number of sessions that exceeded their idle timeout.
     idle: u64,
+    /// The number of sessions that reached their absolute timeout.
     absolute: u64,
     revoked: u64,
 }
@@ -78,7 +87,8 @@ struct EndedSessionsView {
 #[derive(Debug, Serialize)]
 struct RevocationLagView {
     region: String,
-    /// The revocation lag for the region in milliseconds, or `None` if it is unknown.
+    /// How far the node may be behind on this region's logouts, in milliseconds, or `None` if that is
+    /// unknown.
     age_ms: Option<u64>,
 }
 
@@ -86,7 +96,9 @@ struct RevocationLagView {
 struct RequestLatencyView {
     method: String,
     succeeded: bool,
+    /// The number of requests in each latency bucket. The counts are not cumulative.
     counts: Vec<u64>,
+    /// The sum of all request latencies, in microseconds.
     sum_us: u64,
 }
 

@@ -18,7 +18,7 @@ use super::state::ClusterState;
 /// How long to wait for a node's status response.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long a cluster snapshot is cached and shared between viewers.
+/// How long a snapshot of the cluster's status is cached, so that all console viewers share it.
 const CACHE_TTL: Duration = Duration::from_millis(900);
 
 /// Queries all nodes for their status on demand, and caches the result briefly.
@@ -28,7 +28,7 @@ pub(super) struct StatusPoller {
     membership: MembershipWatch,
     channels: Arc<dyn PeerChannels>,
     env: Environment,
-    /// The latest snapshot, and the monotonic time at which it was taken.
+    /// The monotonic time of the latest snapshot of the cluster's status, and that snapshot.
     cached: Mutex<Option<(Duration, Arc<ClusterState>)>>,
 }
 

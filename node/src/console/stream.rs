@@ -15,14 +15,14 @@ use sojourn_base::transport::ConnectionSlot;
 use super::login::{ConsoleError, login_required_error, node_starting_error};
 use super::{Console, SharedConsole};
 
-/// The interval between events.
+/// How often the console page receives a server-sent event with the current cluster state.
 const EVENT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The JSON payload of one server-sent event.
 #[derive(Serialize)]
 struct EventPayload<'a> {
     cluster: &'a super::state::ClusterState,
-    /// The log lines since the previous event.
+    /// The log lines that this node has written since the previous event was sent.
     log: Vec<LogEvent>,
     log_filter: Option<String>,
     /// Whether a console password is configured.
@@ -35,7 +35,8 @@ struct EventStreamState {
     last_log_number: u64,
     is_first_event: bool,
     slot: ConnectionSlot,
-    /// The request headers, if the viewer was logged in. The stream ends when that login does.
+    /// The request headers with the viewer's login cookie, or `None` for an anonymous viewer. They are
+    /// checked before each event, so that the stream ends when the login is no longer valid.
     login_headers: Option<HeaderMap>,
 }
 

@@ -19,7 +19,8 @@ thread_local! {
     static PANICS: RefCell<PanicState> = RefCell::default();
 }
 
-/// Installs a panic hook that prints nothing for the first panic of a simulation, which just ends that run.
+/// Installs a panic hook that prints nothing for the first panic on a simulation thread, because that panic
+/// is reported later as the run's failure.
 ///
 /// A second panic during unwinding aborts the whole process, so the hook then prints which run caused it. A
 /// panic on any other thread is a bug in the simulator, and is printed as usual.

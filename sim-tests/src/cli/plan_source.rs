@@ -9,7 +9,8 @@ use sojourn_sim::{plan_validation, scenarios};
 use super::args::{self, PlanArgs};
 use super::error::CliError;
 
-/// Returns the plan that the arguments select: a plan file, or the plan generated from a seed.
+/// Returns the simulation plan that the arguments select. It is read from the `--plan` file, or else
+/// generated from the seed.
 pub(crate) fn plan_from_args(args: &PlanArgs) -> Result<Plan, CliError> {
     check_plan_version(args.plan_version.unwrap_or(PLAN_VERSION), "the seed is for")?;
     if let Some(path) = &args.plan {
@@ -21,14 +22,15 @@ pub(crate) fn plan_from_args(args: &PlanArgs) -> Result<Plan, CliError> {
     plan_from_seed(args.seed.unwrap_or_default(), resolve_level(args.level, scenario), scenario)
 }
 
-/// Returns the requested level. Without one, returns the scenario's default level, or the core level if there
-/// is no scenario.
+/// Returns the simulation level given by `--level`. If that flag is absent, returns the scenario's default
+/// level, or `Level::Core` if there is no scenario.
 pub(crate) fn resolve_level(requested: Option<args::Level>, scenario: Option<&str>) -> Level {
     let default_for_scenario = || scenario.map_or(Level::Core, scenarios::default_level);
     requested.map_or_else(default_for_scenario, Level::from)
 }
 
-/// Generates the plan for a seed, from the named scenario or else at random.
+/// Generates the simulation plan for a seed. The plan follows the named scenario, or is random if `scenario`
+/// is `None`.
 pub(crate) fn plan_from_seed(seed: u64, level: Level, scenario: Option<&str>) -> Result<Plan, CliError> {
     let Some(name) = scenario else { return Ok(generate_plan(seed, level)) };
     scenarios::find(name)?.plan(seed, level).map_err(|error| CliError::Usage(error.to_string()))
@@ -55,7 +57,7 @@ fn check_plan_version(version: u32, message_prefix: &str) -> Result<(), CliError
     )))
 }
 
-/// Returns the command that replays the plan selected by `args`.
+/// Returns the `sojourn-sim replay` command line that repeats the run selected by `args`.
 pub(crate) fn replay_command_for_args(args: &PlanArgs, plan: &Plan) -> String {
     match &args.plan {
         Some(path) => replay_command_for_file(path, args.level.map(Level::from)),
@@ -63,13 +65,14 @@ pub(crate) fn replay_command_for_args(args: &PlanArgs, plan: &Plan) -> String {
     }
 }
 
-/// Returns the command that replays a plan file. If `level` is `None`, the replay uses the level in the file.
+/// Returns the `sojourn-sim replay` command line for the plan file at `path`. If `level` is `None`, the
+/// replay uses the simulation level stored in the file.
 pub(crate) fn replay_command_for_file(path: &Path, level: Option<Level>) -> String {
     let level = level.map(|level| format!(" --level {}", level.name())).unwrap_or_default();
     format!("sojourn-sim replay --plan {}{level}", path.display())
 }
 
-/// Returns the command that replays a seed.
+/// Returns the `sojourn-sim replay` command line that repeats the run with this seed.
 pub(crate) fn replay_command_for_seed(seed: u64, level: Level, scenario: Option<&str>) -> String {
     let level = level.name();
     let scenario = scenario.map(|name| format!(" --scenario {name}")).unwrap_or_default();

@@ -19,7 +19,7 @@ pub(super) struct NodeClock {
     was_read_during_fault: AtomicBool,
 }
 
-/// How far a wall clock deviates from true time.
+/// The offset and drift of a node's wall clock, relative to true simulated time.
 #[derive(Clone, Copy)]
 struct ClockSkew {
     offset_us: i64,
@@ -40,7 +40,7 @@ impl NodeClock {
         self.skew.lock().offset_us += by_ms * 1_000;
     }
 
-    /// Sets the drift rate in parts per million. The offset accumulated so far remains.
+    /// Sets the wall clock's drift rate, in parts per million. The offset from earlier drift is kept.
     pub(super) fn set_drift_ppm(&self, ppm: i32) {
         let now_us = self.time.now_us();
         let mut state = self.skew.lock();
@@ -60,7 +60,7 @@ impl NodeClock {
         self.skew.lock().offset_at_us(self.time.now_us()) / 1_000
     }
 
-    /// Marks a clock fault as started or ended, and resets the flag that records reads during the fault.
+    /// Marks a clock fault as started or ended, and clears `was_read_during_fault`.
     pub(super) fn set_faulted(&self, is_faulted: bool) {
         self.is_faulted.store(is_faulted, Ordering::Relaxed);
         self.was_read_during_fault.store(false, Ordering::Relaxed);
@@ -71,7 +71,8 @@ impl NodeClock {
         self.was_read_during_fault.load(Ordering::Relaxed)
     }
 
-    /// Returns the wall time in Unix milliseconds, without counting as a read by the node.
+    /// Returns the wall time in Unix milliseconds. Unlike `wall_ms`, this does not set
+    /// `was_read_during_fault`.
     pub(super) fn peek_wall_ms(&self) -> u64 {
         let now_us = self.time.now_us();
         let wall_us = i64::try_from(START_UNIX_MS * 1_000 + now_us).unwrap_or(i64::MAX);

@@ -1,5 +1,5 @@
-//! Builds a node's production coordinator, and connects it to the other replicas through the simulated
-//! network.
+//! Builds a node's `Coordinator`, the production code that handles requests, and connects it to the other
+//! replicas through the simulated network.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -24,13 +24,14 @@ use super::operations::ID_KEY;
 use super::rpc::fetch_from;
 use super::world::World;
 
-/// The lookup rate limit. It is low enough that the unknown IDs of an overload burst exceed it.
+/// The rate limit for lookups, in which a node asks other replicas about a session ID that it does not know.
+/// The limit is low so that an overload fault exceeds it.
 const LOOKUPS_PER_SECOND_MAX: u32 = 20;
 
-/// How often to check which replicas have a write, while waiting for them.
+/// The interval between checks while a request waits for other replicas to receive a write.
 const COVERAGE_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Gives a node's coordinator access to the other replicas through the simulated network.
+/// Lets a node's `Coordinator` reach the other replicas through the simulated network.
 struct SimReplicas {
     world: Weak<Mutex<World>>,
     context: Arc<NodeContext>,
@@ -148,7 +149,7 @@ impl RunningNode {
 }
 
 impl World {
-    /// Builds the coordinator for a node that is starting.
+    /// Builds the `Coordinator`, which handles client requests, for a node that is starting.
     pub(super) fn build_coordinator(&self, context: &Arc<NodeContext>) -> Arc<Coordinator> {
         let NodeContext { engine, membership, env, .. } = &**context;
         let sim_replicas = Arc::new(SimReplicas { world: self.weak_handle(), context: context.clone() });

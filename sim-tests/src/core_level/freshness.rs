@@ -1,4 +1,5 @@
-//! Records the revocation lag that nodes report, for invariant I13.
+//! Records how far each node claims to be behind other regions. Invariant I13 checks that this revocation lag
+//! is never underestimated.
 
 use sojourn_node::session::Partition;
 
@@ -7,8 +8,8 @@ use crate::plan::{NodeId, SessionId};
 use crate::record::{RegionFreshness, RunEvent};
 
 impl World {
-    /// Records how up to date `node` claims to be with each region when it serves `session` as live. The API
-    /// reports the same values for a session without a principal.
+    /// Records, for each region, the time up to which `node` claims to have received all writes to the
+    /// partition of `session`. The API reports the same times when it serves a session that has no login.
     pub(super) fn record_freshness(&mut self, node: NodeId, session: SessionId) {
         let partition = self.sessions.partition(session);
         let now = self.time.elapsed();

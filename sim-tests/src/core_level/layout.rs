@@ -15,7 +15,7 @@ pub(super) fn serving_replicas(membership: &Membership, partition: Partition) ->
     regions.into_iter().flat_map(|regions| regions.values().flatten().copied()).collect()
 }
 
-/// Returns whether a layout change is in progress.
+/// Returns whether partitions are being reassigned between nodes.
 pub(super) fn is_rebalancing(membership: &Membership) -> bool {
     membership.layout.next.is_some()
 }

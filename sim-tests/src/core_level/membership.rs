@@ -25,21 +25,24 @@ const PROPOSE_TIMEOUT_US: u64 = 10_000_000;
 
 /// A membership change that is waiting to be committed.
 struct Proposal {
-    /// The proposing node, or `None` for an operator, who can reach every node.
+    /// The node that proposed the change, or `None` if the simulated operator did. Network partitions do not
+    /// affect the operator.
     proposer: Option<NodeId>,
     change: Change,
     outcome_sender: oneshot::Sender<ChangeOutcome>,
     deadline_us: u64,
 }
 
-/// The committed cluster state and the pending proposals.
+/// A simplified replacement for Raft. It stores the committed cluster state and the membership changes that
+/// wait to be committed.
 #[derive(Default)]
 pub(super) struct SimRaft {
     committed: Arc<ClusterState>,
     /// The `Membership` derived from `committed`, computed on first use.
     cached_membership: Option<Arc<Membership>>,
     proposals: Vec<Proposal>,
-    /// Every replica that was ever removed. Removal is permanent, whatever a later state says.
+    /// Every replica that was ever removed. A replica stays in this set even if a later cluster state lists
+    /// it as a member.
     removed_replicas: BTreeSet<ReplicaId>,
 }
 
@@ -68,8 +71,8 @@ impl SimRaft {
         }
     }
 
-    /// Commits `Change::Synced` for every replica that a pending layout waits for, so that the run starts
-    /// without rebalancing.
+    /// Completes the initial assignment of partitions to nodes, so that the run starts without rebalancing.
+    /// To do so, commits `Change::Synced` for every replica that has not yet reported having its data.
     pub(super) fn finish_initial_rebalancing(&mut self) {
         while let Some(next) = self.committed.layout().next {
             let Some(replica) = next.unsynced.first().copied() else { return };
@@ -77,7 +80,8 @@ impl SimRaft {
         }
     }
 
-    /// Applies a change to the committed state. The epoch increases only if the state changed.
+    /// Applies a membership change to the committed cluster state. The state's version number (`epoch`)
+    /// increases only if the change had an effect.
     fn commit(&mut self, change: &Change) -> ChangeOutcome {
         let change = change.with_resolved_weight(&self.committed.nodes);
         let (mut state, outcome) = (*self.committed).clone().apply(&change);
@@ -97,7 +101,7 @@ impl SimRaft {
         self.removed_replicas.contains(&replica)
     }
 
-    /// Returns the simulated node at `replica`'s committed address.
+    /// Returns the simulated node whose address the committed membership lists for `replica`.
     pub(super) fn node_of_replica(&self, replica: ReplicaId) -> Option<NodeId> {
         parse_node_address(&self.committed.nodes.get(&replica)?.address)
     }
@@ -117,8 +121,8 @@ impl World {
         outcome
     }
 
-    /// Commits the proposals that can reach the leader, sends the committed state to the nodes, and schedules
-    /// the next tick.
+    /// Simulates one round of Raft, and schedules the next round. Commits the proposals whose proposer can
+    /// reach the leader, and sends the committed state to the nodes.
     pub(super) fn tick_raft(&mut self) {
         self.schedule_after_us(RAFT_TICK_INTERVAL_US, World::tick_raft);
         let now_us = self.now_us();
@@ -142,7 +146,8 @@ impl World {
         self.broadcast_committed_state(leader);
     }
 
-    /// Returns the first running voter that can reach a majority of the voters, counting itself.
+    /// Returns the node that acts as Raft leader: the first running voter that can reach a majority of the
+    /// voters, counting itself.
     fn find_leader(&mut self) -> Option<NodeId> {
         let voters = desired_voters(&self.raft.committed.nodes, VOTERS_MAX);
         let machines: Vec<NodeId> =
@@ -162,7 +167,8 @@ impl World {
         up.iter().copied().find(reaches_majority)
     }
 
-    /// Activates at most one joining node that has caught up with the log and can reach the leader.
+    /// Makes at most one joining node an active member. The node must have the latest cluster state, and be
+    /// able to reach `leader`.
     fn activate_joining_node(&mut self, leader: NodeId) {
         let state = self.raft.committed_state();
         let joining = state.nodes.values().filter(|node| node.state == Member::Joining);
@@ -177,7 +183,8 @@ impl World {
         }
     }
 
-    /// Sends the committed state to every running node that is behind and can reach the leader.
+    /// Sends the committed cluster state to every running node that has an older state and can reach
+    /// `leader`.
     fn broadcast_committed_state(&mut self, leader: NodeId) {
         let state = self.raft.committed_state();
         let view = self.raft.committed_membership();
@@ -200,7 +207,7 @@ impl World {
         }
     }
 
-    /// Applies a committed cluster state on a node, unless the node already has that epoch or a later one.
+    /// Applies a committed cluster state on a node, unless the node already has the same or a newer state.
     fn receive_cluster_state(
         &mut self,
         process: (NodeId, u64),
@@ -223,8 +230,8 @@ impl World {
         self.dial_new_members(process);
     }
 
-    /// Sets a node's state to `Up` or `Unready`, based on its membership state, disk health and clock. A
-    /// paused node keeps its state.
+    /// Sets a node's state to `Up` if it is a serving member with a healthy disk and a trusted clock, and to
+    /// `Unready` otherwise. A paused node keeps its state.
     pub(super) fn update_readiness(&mut self, node: NodeId) {
         let Some(running) = self.machine(node).and_then(|machine| machine.running.as_ref()) else { return };
         let ready = running.context.membership().serves_traffic(running.context.origin.replica);

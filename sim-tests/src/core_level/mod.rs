@@ -1,10 +1,10 @@
-//! The core level: runs the production engine and pure cores of many nodes in one thread, on a discrete-event
-//! network.
+//! The core level of the simulator: runs the storage engine and the pure logic of many nodes in one thread,
+//! on a discrete-event network.
 //!
-//! Each node has a real engine, whose workers use a simulated disk and clock. The replication core, the batch
-//! codecs, the peer authentication checks, the layout and the membership's `apply` are production code. The
-//! simulator executes their effects as the node's driver does, but over [`links`] instead of gRPC. A single
-//! committed log replaces Raft ([`membership`]).
+//! Each node has a real engine, whose workers use a simulated disk and clock. The replication state machine
+//! (`Core`), the batch codecs, the peer authentication checks, the layout and `ClusterState::apply` are also
+//! production code. The simulator executes their effects as a real node does, but sends messages over
+//! [`links`] instead of gRPC. A single committed log replaces Raft ([`membership`]).
 
 mod clock;
 mod coordinator;
@@ -36,7 +36,8 @@ use crate::plan::Plan;
 use crate::record::{Recorder, RunOutcome};
 use crate::run::RunError;
 
-/// Runs a plan at the core level and returns its outcome.
+/// Runs a simulation plan at the core level, which simulates only the nodes' core logic, without gRPC or
+/// Raft.
 pub(crate) fn run(plan: &Plan, recorder: Recorder) -> Result<RunOutcome, RunError> {
     // With a paused clock, tokio jumps to the next timer as soon as all tasks are idle. The seed makes
     // `select!` deterministic.
@@ -49,7 +50,8 @@ pub(crate) fn run(plan: &Plan, recorder: Recorder) -> Result<RunOutcome, RunErro
     outcome
 }
 
-/// Bootstraps the cluster, and then runs the phases concurrently with the event loop.
+/// Bootstraps the cluster, and then runs the simulation's phases (chaos, heal, liveness and comparison)
+/// concurrently with the event loop.
 async fn run_world(plan: &Plan, recorder: Recorder) -> Result<RunOutcome, RunError> {
     let sim = World::new(plan, recorder);
     {

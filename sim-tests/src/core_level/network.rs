@@ -13,7 +13,7 @@ use crate::plan::{LatencyRange, NodeId, PartitionMode, Plan};
 pub(super) enum PathState {
     /// Messages are delivered.
     Open,
-    /// The fault with index `fault` drops or delays the messages.
+    /// A network partition drops or delays the messages. `fault` is its index in the plan's list of faults.
     Blocked { fault: usize, mode: PartitionMode },
 }
 
@@ -46,9 +46,10 @@ pub(super) struct NetworkModel {
     pub(super) node_regions: Vec<usize>,
     lan_latency: LatencyRange,
     wan_latency: LatencyRange,
-    /// The active network faults, each with its index in the plan.
+    /// The active network faults, each paired with its index in the plan's list of faults.
     active_faults: Vec<(usize, NetworkFault)>,
-    /// Notified when blocked messages may be able to proceed: a fault ended, or a node resumed or stopped.
+    /// Wakes the tasks that wait to deliver a message. It is notified when a network fault ends, and when a
+    /// node resumes or stops.
     pub(super) unblocked: Arc<Notify>,
 }
 
@@ -107,8 +108,8 @@ impl NetworkModel {
         self.path_state(one, other) == PathState::Open && self.path_state(other, one) == PathState::Open
     }
 
-    /// Samples a message's latency in microseconds. Also returns the index of the delay fault that increased
-    /// it, if any.
+    /// Returns a random latency for one message, in microseconds. If a delay fault increased the latency,
+    /// also returns the index of that fault.
     pub(super) fn sample_latency_us(
         &self,
         from: NodeId,
@@ -129,13 +130,14 @@ impl NetworkModel {
         (latency_us, delaying_fault)
     }
 
-    /// Samples the latency between a client and a node in the same region, in microseconds.
+    /// Returns a random latency between a client and a node in the same region, in microseconds.
     pub(super) fn sample_client_latency_us(&self, rng: &mut StdRng) -> u64 {
         sample_range_us(self.lan_latency, rng)
     }
 
-    /// Decides randomly whether an active fault hits a message, and returns the index of the first fault that
-    /// does. `permille_of` selects the relevant faults and returns their probability.
+    /// Decides randomly whether each active fault affects a message, and returns the index of the first fault
+    /// that does. `permille_of` returns a fault's probability in parts per thousand, or `None` to ignore the
+    /// fault.
     pub(super) fn roll_for_fault(
         &self,
         rng: &mut StdRng,
@@ -153,7 +155,8 @@ fn sample_range_us(latency: LatencyRange, rng: &mut StdRng) -> u64 {
 }
 
 impl World {
-    /// Samples a message's latency in microseconds, and marks a delay fault that increased it as observed.
+    /// Returns a random latency for one message, in microseconds. If a delay fault increased the latency,
+    /// records that the fault had an effect.
     pub(super) fn sample_latency_us(&mut self, from: NodeId, to: NodeId) -> u64 {
         let (latency_us, delaying_fault) = self.network.sample_latency_us(from, to, &mut self.rng);
         if let Some(fault) = delaying_fault {

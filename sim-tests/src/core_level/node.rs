@@ -32,7 +32,7 @@ pub(super) type DeferredAction = Box<dyn FnOnce(&mut World) + Send>;
 pub(super) struct Machine {
     pub(super) id: NodeId,
     pub(super) name: String,
-    /// The index of the node's region in the plan.
+    /// The index of the node's region in the plan's list of regions.
     pub(super) region: usize,
     pub(super) region_name: String,
     pub(super) zone: String,
@@ -42,7 +42,8 @@ pub(super) struct Machine {
     pub(super) cluster_state: Option<Arc<ClusterState>>,
     pub(super) clock: Arc<NodeClock>,
     pub(super) disk_latency: Arc<DiskLatency>,
-    /// Increases with every start and stop, so that events for an earlier process can be ignored.
+    /// A counter that increases whenever the node's process starts or stops. Events scheduled under an older
+    /// value belong to an earlier process, and are ignored.
     pub(super) generation: u64,
     pub(super) tasks: TaskGroup,
     pub(super) is_paused: bool,
@@ -61,23 +62,27 @@ pub(super) struct RunningNode {
     pub(super) coordinator: Arc<Coordinator>,
     pub(super) replication_core: Core,
     pub(super) membership_sender: watch::Sender<Arc<Membership>>,
-    /// Whether a `Change::Synced` report to the membership is in flight.
+    /// Whether the node is proposing `Change::Synced`, which reports that it has received the data of its
+    /// newly assigned partitions.
     pub(super) is_reporting_sync: bool,
-    /// Whether the node is asking other replicas about idle sessions in order to lapse them.
+    /// Whether the node is asking other replicas if its idle sessions have expired, so that it can drop their
+    /// content.
     pub(super) is_lapsing: bool,
     pub(super) rng: StdRng,
     pub(super) links: BTreeMap<sojourn_node::session::ReplicaId, OpenLink>,
     pub(super) links_opened: u64,
-    /// The peak number of bytes buffered for any one peer. It is measured after each write, and reset at each
-    /// sample.
+    /// The peak number of bytes buffered for any one peer since the observer last sampled this node. It is
+    /// updated after each local write.
     pub(super) buffered_bytes_max: u64,
-    /// Peers that opened the current link to this node. This node does not dial them until that link closes.
+    /// The peers whose current link to this node was opened by the peer. This node does not dial such a peer
+    /// until that link closes.
     pub(super) accepted_peers: BTreeSet<sojourn_node::session::ReplicaId>,
     /// The peers that this node dials, each with the backoff before its next attempt, in milliseconds.
     pub(super) dial_backoff_ms: BTreeMap<sojourn_node::session::ReplicaId, u64>,
 }
 
-/// An open replication link: its ID in the replication core, and this node's end of the connection.
+/// An open replication connection to a peer. It maps the link ID that the replication logic uses to this
+/// node's end of the simulated connection.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct OpenLink {
     pub(super) id: u64,
@@ -114,14 +119,16 @@ impl NodeContext {
         self.membership.borrow().clone()
     }
 
-    /// Returns the node ID and generation, which together identify this process.
+    /// Returns the node ID and the process generation, which distinguishes this process from the node's
+    /// earlier and later processes.
     pub(super) fn process_id(&self) -> (NodeId, u64) {
         (self.node, self.generation)
     }
 }
 
 impl Machine {
-    /// Returns the node ID and generation, which together identify the current process.
+    /// Returns the node ID and the process generation, which distinguishes the current process from the
+    /// node's earlier processes.
     pub(super) fn process_id(&self) -> (NodeId, u64) {
         (self.id, self.generation)
     }
@@ -188,13 +195,15 @@ impl World {
         id
     }
 
-    /// Returns a node's in-memory state, or `None` if the process with this generation is not running.
+    /// Returns a node's in-memory state, or `None` if the process that `generation` identifies is no longer
+    /// running.
     pub(super) fn running_node(&mut self, (node, generation): (NodeId, u64)) -> Option<&mut RunningNode> {
         let machine = self.machine(node).filter(|machine| machine.generation == generation)?;
         machine.running.as_mut()
     }
 
-    /// Starts a node's next generation with a new task group, and returns its environment.
+    /// Prepares a new process on `node`: kills the tasks of the previous process, and increments the process
+    /// generation. Returns the new process's `Environment`.
     pub(super) fn start_generation(&mut self, node: NodeId) -> Option<Environment> {
         let label = format!("{node} life {}", self.machine(node)?.generation + 1);
         let seed = derive_seed(&self.plan, &label);
@@ -226,8 +235,8 @@ impl World {
         self.network.unblocked.notify_waiters();
     }
 
-    /// Simulates a power loss, which discards unsynced data. With `torn`, the disk may keep a part of that
-    /// data.
+    /// Simulates a power loss on `node`, which discards unsynced data. If `torn` is true, a random part of
+    /// the unsynced data may survive.
     pub(super) fn cut_power(&mut self, node: NodeId, torn: bool) {
         let crash = if torn { Crash::Torn { seed: self.rng.random() } } else { Crash::Clean };
         let Some(machine) = self.machine(node) else { return };
@@ -251,7 +260,8 @@ impl World {
         }
     }
 
-    /// Closes a node's connections and stops it, as when it exits or the cluster rejects it.
+    /// Closes a node's connections and stops its process, leaving the node in `state`. This simulates a
+    /// process that exits by itself, for example after the cluster rejected it.
     pub(super) fn exit_process(&mut self, node: NodeId, state: NodeState) {
         self.close_node_connections(node);
         self.stop_silently(node, state);

@@ -1,4 +1,5 @@
-//! Periodically samples every node and probes its sessions, so that the invariants can be checked.
+//! Periodically records every node's status (a sample) and its state of each session (a probe), so that the
+//! invariants can be checked.
 
 use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
@@ -20,17 +21,20 @@ use crate::record::{LOST_RECORD_HASH, NodeSample, ObservedState, RunEvent};
 
 const OBSERVATION_INTERVAL_US: u64 = 500_000;
 
-/// Each session is probed once in this many observation rounds.
+/// The observer reads each session on each node once in this many observation rounds.
 const ROUNDS_PER_PROBE: u32 = 4;
 
-/// The state that the observer keeps between observation rounds.
+/// The state of the observer, which periodically records each node's status and sessions for the invariant
+/// checks.
 #[derive(Default)]
 pub(super) struct Observer {
     round: u32,
     round_robin_counter: usize,
-    /// Each node's membership at its last sample, with the cached hash.
+    /// The membership that each node had when it was last observed, with its hash. This avoids hashing an
+    /// unchanged membership again.
     membership_hashes: BTreeMap<NodeId, (Arc<Membership>, u64)>,
-    /// The probes of the comparison phase, and whether each has produced a result.
+    /// The session reads that were started for the final comparison of replicas, by node and session. The
+    /// value is `true` once the read has finished.
     comparison_probes: BTreeMap<(NodeId, SessionId), bool>,
 }
 
@@ -48,7 +52,8 @@ impl Observer {
 }
 
 impl World {
-    /// Runs one observation round on all running nodes, and schedules the next round.
+    /// Records the status and some of the sessions of every running node, and schedules the next observation
+    /// round.
     pub(super) fn tick_observer(&mut self) {
         self.schedule_after_us(OBSERVATION_INTERVAL_US, World::tick_observer);
         self.observer.round += 1;
@@ -99,8 +104,8 @@ impl World {
         self.record(RunEvent::NodeSampled { node, sample });
     }
 
-    /// Returns a node and session whose probe in the comparison phase has produced no result, if there is
-    /// one.
+    /// Returns a node and a session whose read for the final comparison of replicas has not finished, if
+    /// there is one.
     pub(super) fn find_unfinished_probe(&self) -> Option<(NodeId, SessionId)> {
         let mut compared = self.observer.comparison_probes.iter();
         compared.find(|(_, has_result)| !**has_result).map(|(probe, _)| *probe)
@@ -148,7 +153,8 @@ impl World {
         }
     }
 
-    /// Probes a session whose record, policy or principal must first be read from disk.
+    /// Records the state of `session` on `node`, after loading the session's record, policy or principal from
+    /// disk.
     fn probe_from_disk(&mut self, node: NodeId, session: SessionId, key: Key) {
         let Some(running) = self.machine(node).and_then(|machine| machine.running.as_ref()) else { return };
         let process = running.context.process_id();
@@ -205,8 +211,8 @@ fn with_running_node(machine: &Machine) -> Option<(&Machine, &super::node::Runni
     Some((machine, machine.running.as_ref()?))
 }
 
-/// Returns what a reader would observe in a record, and the record's hash. The hash is 0 only for a missing
-/// record.
+/// Returns the session state that a reader would see in an encoded record, and the record's hash. The hash is
+/// 0 only if the record is missing.
 fn classify_record(state: Option<&bytes::Bytes>, now_ms: u64) -> (ObservedState, u128) {
     match state {
         None => (ObservedState::Absent, 0),

@@ -25,18 +25,19 @@ use crate::run::RunError;
 /// How long the cluster may take to start.
 const STARTUP_TIMEOUT_MS: u64 = 20_000;
 
-/// How long to wait for in-flight requests at the end of the chaos phase.
+/// How long to wait for in-flight requests before all faults are ended, in milliseconds.
 const REQUEST_DRAIN_MS: u64 = 4_500;
 
-/// How long clients may take after the heal to finish the requests that queued behind slow ones.
+/// How long clients may take to finish their queued requests after all faults have ended, in milliseconds.
 const CLIENT_FINISH_TIMEOUT_MS: u64 = 90_000;
 
 const LIVENESS_REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The lifetime of a session that the liveness phase creates.
+/// The TTL of the sessions that are created after the faults have ended, to check that the cluster serves
+/// requests again.
 const LIVENESS_SESSION_TTL_MS: u64 = 3_600_000;
 
-/// Runs all phases in order, and then ends the run.
+/// Runs the chaos, heal, liveness and comparison phases in order, and then ends the simulation.
 pub(super) async fn run(sim: &SharedWorld) -> Result<(), RunError> {
     let (chaos_ms, converge_ms_max) = {
         let world = sim.lock();
@@ -100,7 +101,7 @@ pub(super) async fn run(sim: &SharedWorld) -> Result<(), RunError> {
     Ok(())
 }
 
-/// Sets the plan's session limit on every node, before any fault starts.
+/// Sets the plan's limit on sessions per principal, if it has one, and waits until every node has the limit.
 async fn set_policy(sim: &SharedWorld) -> Result<(), RunError> {
     let Some(sessions_max) = sim.lock().plan.shape.sessions_max else { return Ok(()) };
     let coordinator =
@@ -227,7 +228,7 @@ impl World {
         }
     }
 
-    /// Samples every running node, and probes every planned session on it.
+    /// Records the status of every running node, and that node's state of every session in the plan.
     fn probe_all_sessions(&mut self) {
         for node in self.running_node_ids() {
             self.record_sample(node);
@@ -241,10 +242,10 @@ impl World {
         self.find_divergence().is_none()
     }
 
-    /// Returns whether every link has received a message recently.
+    /// Returns whether every replication link has received a message within the last two heartbeat intervals.
     ///
-    /// A link that lost its last messages looks open until its heartbeat timeout. Until then, a write with
-    /// consistency `ALL` would get too few confirmations.
+    /// A broken link looks open until its heartbeat timeout. A write with consistency `ALL` would fail during
+    /// that time, because it would get too few confirmations.
     fn are_links_alive(&self) -> bool {
         self.nodes.iter().filter_map(|machine| machine.running.as_ref()).all(|running| {
             let silence_max = 2 * Duration::from_millis(running.context.config.heartbeat_ms);
@@ -253,7 +254,8 @@ impl World {
         })
     }
 
-    /// Records a violation of I17 if the replicas have not converged. `when` is included in the message.
+    /// Records a violation of the liveness invariant (I17) if the replicas have not converged. `when` names
+    /// the point in the run, for the violation's message.
     fn check_convergence(&mut self, when: &str) {
         if let Some(difference) = self.find_divergence() {
             let detail = format!("replicas did not converge in time {when}: {difference}");
@@ -265,7 +267,7 @@ impl World {
         self.nodes.iter().filter_map(|machine| machine.running.as_ref()).any(|running| running.is_lapsing)
     }
 
-    /// Returns a member to which the given node has no link, if there is one.
+    /// Returns a cluster member to which the node `running` has no replication link, if there is one.
     fn find_unlinked_peer(&self, state: &ClusterState, running: &RunningNode) -> Option<NodeId> {
         let members = state.nodes.values().filter(|member| member.state != layout::REMOVED);
         let others =

@@ -1,4 +1,5 @@
-//! Polls revocation receipts and records which regions they report as applied, for invariant I13.
+//! Polls revocation receipts, which list the regions that have applied a revocation. Invariant I13 checks
+//! that no receipt lists a region too early.
 
 use std::collections::BTreeSet;
 
@@ -10,10 +11,11 @@ use super::world::World;
 use crate::plan::{NodeId, SessionId};
 use crate::record::{ObservedState, RunEvent};
 
-/// How often an incomplete receipt is polled.
+/// How often the simulator asks a node which regions have applied a revocation, until all regions have.
 const RECEIPT_POLL_INTERVAL_US: u64 = 50_000;
 
-/// A revocation whose receipt is being polled, and the regions already reported as having applied it.
+/// A revocation that some regions have not applied yet. The simulator polls its receipt, which reports each
+/// region's progress.
 struct PendingReceipt {
     session: SessionId,
     partition: Partition,
@@ -22,8 +24,8 @@ struct PendingReceipt {
 }
 
 impl World {
-    /// Polls a node for the receipt of a revocation that it just accepted, until all regions have applied the
-    /// revocation.
+    /// Starts polling the node that accepted a revocation, to learn which regions have applied it. Polling
+    /// continues until all regions have.
     pub(super) fn track_receipt(
         &mut self,
         process: (NodeId, u64),
@@ -54,8 +56,8 @@ impl World {
         }
     }
 
-    /// Records that the receipt reports `region` as applied. Probes that region's replicas at the same
-    /// instant, to verify the claim.
+    /// Records a node's claim that `region` has applied a revocation. Also reads the session on that region's
+    /// replicas at the same instant, so that the claim can be verified.
     fn record_region_applied(&mut self, process: (NodeId, u64), receipt: &PendingReceipt, region: &str) {
         let session = receipt.session;
         let nodes = self.replicas_in_region(process.0, receipt.partition, region);
@@ -73,8 +75,8 @@ impl World {
 }
 
 impl PendingReceipt {
-    /// Returns whether the revocation was lost: the node skipped its entry because no replica had it, and the
-    /// session is still live.
+    /// Returns whether the revocation was lost, which is the case if the session is still live although the
+    /// node no longer waits for the revocation. A node stops waiting for a write that no replica has.
     fn is_revocation_lost(&self, running: &RunningNode) -> bool {
         let engine = &running.context.engine;
         let Some(Some(record)) = engine.try_read(ClientSessions::key(self.session)) else { return false };

@@ -1,4 +1,5 @@
-//! Drives the replication core: passes events to it and executes its effects.
+//! Drives each node's replication state machine (`Core`): passes events to it, and executes the effects that
+//! it returns.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +16,7 @@ use crate::plan::NodeId;
 use crate::record::RunEvent;
 
 impl World {
-    /// Passes an event to a node's replication core, and executes the resulting effects.
+    /// Passes an event to a node's replication state machine, and executes the effects that it returns.
     pub(super) fn handle_replication_event(&mut self, process: (NodeId, u64), event: Event) {
         let Some(running) = self.running_node(process) else { return };
         let now = running.context.env.clock.now();
@@ -104,8 +105,8 @@ impl World {
         self.running_node(process)?.links.get(&peer).copied()
     }
 
-    /// Records the timestamps of a node's newly committed writes, and passes the writes to its replication
-    /// core.
+    /// Records the timestamps of a node's newly committed writes, and passes the writes to the node's
+    /// replication state machine.
     pub(super) fn handle_local_commits(&mut self, process: (NodeId, u64), new: NewEntries) {
         let Some(running) = self.running_node(process) else { return };
         let origin = running.context.origin;
@@ -130,8 +131,8 @@ impl World {
         }
     }
 
-    /// Schedules the next tick of a node's replication core, at the time that the core requests. Each tick
-    /// schedules the next one.
+    /// Schedules the next timer event (`Event::Tick`) for a node's replication state machine, at the time
+    /// that the state machine requests. Handling that event schedules the next one.
     pub(super) fn schedule_core_tick(&mut self, process: (NodeId, u64)) {
         let now = self.time.elapsed();
         let Some(running) = self.running_node(process) else { return };
@@ -144,10 +145,10 @@ impl World {
     }
 }
 
-/// Returns the timestamps of new entries, in order.
+/// Returns the timestamp of each log entry, in order.
 ///
-/// A fragment that only touches a session or changes a counter contains no timestamp. It is assigned the next
-/// entry's timestamp minus one, or `last` if it is the final entry.
+/// An entry that only touches a session or changes a counter contains no timestamp. Such an entry is assigned
+/// the next entry's timestamp minus one, or `last` if it is the final entry.
 fn infer_timestamps(entries: &[Arc<LogEntry>], last: u64) -> Vec<u64> {
     let mut next = last + 1;
     let mut stamps: Vec<u64> = entries
@@ -162,7 +163,7 @@ fn infer_timestamps(entries: &[Arc<LogEntry>], last: u64) -> Vec<u64> {
     stamps
 }
 
-/// Returns the timestamp of the entry's write, if its fragment contains one.
+/// Returns the timestamp of a log entry's write, or `None` if the entry's payload does not contain it.
 fn embedded_timestamp(entry: &LogEntry) -> Option<u64> {
     let fragment = Session::decode(&entry.fragment, &DecodeLimits::default()).ok()?;
     if let SessionState::Revoked(revocation) = &fragment.root {

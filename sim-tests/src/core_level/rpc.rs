@@ -21,7 +21,8 @@ use super::node::{NodeContext, parse_node_address};
 use super::world::World;
 use crate::plan::NodeId;
 
-/// If no record becomes partial for this long, the node retries all records that are still partial.
+/// The delay before a node tries again to fetch its partial records, of which it has only some writes. The
+/// delay restarts whenever a new partial record appears.
 const PARTIAL_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 type WeakWorld = Weak<Mutex<World>>;
@@ -78,7 +79,8 @@ async fn call_peer<T: Send + 'static, Serve: Future<Output = Option<T>> + Send +
     Some(response)
 }
 
-/// Fetches records from one replica, like the replication driver's `fetch_from`.
+/// Fetches the records of `keys` from `replica` with a simulated RPC. Returns `None` if the RPC fails or
+/// times out.
 pub(super) async fn fetch_from(
     weak_world: &WeakWorld,
     context: &NodeContext,
@@ -142,7 +144,8 @@ async fn transfer_partition(
 }
 
 impl World {
-    /// Starts the partition transfer that the replication core requested, and reports its end to the core.
+    /// Starts copying the records of `partition` from the replica `from`. When the transfer ends, the node's
+    /// replication state machine receives `Event::TransferEnded`.
     pub(super) fn start_transfer(&mut self, process: (NodeId, u64), from: ReplicaId, partition: Partition) {
         let weak_world = self.weak_handle();
         let Some(running) = self.running_node(process) else { return };
@@ -159,8 +162,8 @@ impl World {
         );
     }
 
-    /// Starts comparing the records of `partitions` with another replica's. The replication core requests
-    /// this before it releases the partitions.
+    /// Starts checking that another replica has all of this node's records of `partitions`. A node runs this
+    /// check before it deletes partitions that it has handed over.
     pub(super) fn start_record_comparison(&mut self, process: (NodeId, u64), partitions: Vec<Partition>) {
         let weak_world = self.weak_handle();
         let Some(running) = self.running_node(process) else { return };
@@ -181,7 +184,8 @@ impl World {
         );
     }
 
-    /// Spawns the task that fetches the full state of records for which the node has only fragments.
+    /// Spawns the task that fetches the full state of partial records, of which the node has received only
+    /// some writes.
     pub(super) fn spawn_partial_record_task(&self, context: &Arc<NodeContext>) {
         let weak_world = self.weak_handle();
         let spawn = context.env.spawn.clone();
@@ -189,7 +193,7 @@ impl World {
         spawn.spawn("replication.partials", Box::pin(run_partial_record_task(weak_world, context)));
     }
 
-    /// Spawns the task that lapses idle sessions.
+    /// Spawns the task that drops the content of sessions whose idle timeout has expired on all replicas.
     pub(super) fn spawn_lapse_task(&self, context: &Arc<NodeContext>) {
         let weak_world = self.weak_handle();
         let spawn = context.env.spawn.clone();
@@ -224,7 +228,8 @@ async fn run_partial_record_task(me: WeakWorld, context: Arc<NodeContext>) {
     }
 }
 
-/// Lapses idle sessions until the run ends, like the replication driver's lapse task.
+/// Drops the content of sessions whose idle timeout has expired on all replicas, as a real node does. Runs
+/// until the simulation ends.
 async fn run_lapse_task(me: WeakWorld, context: Arc<NodeContext>) {
     let mut idle = Replica::idle_keys(&*context.engine);
     let replica = context.origin.replica;
@@ -244,8 +249,8 @@ async fn run_lapse_task(me: WeakWorld, context: Arc<NodeContext>) {
     }
 }
 
-/// Sets the node's `is_lapsing` flag. Returns `false` without setting it once the comparison phase has begun,
-/// because replicas must not change then.
+/// Records whether the node is expiring idle sessions. Returns `false` and changes nothing once the final
+/// comparison of replicas has begun, because replicas must not change during the comparison.
 fn try_set_lapsing(weak_world: &WeakWorld, context: &NodeContext, lapsing: bool) -> bool {
     let Some(sim) = weak_world.upgrade() else { return false };
     let mut world = sim.lock();
@@ -258,8 +263,8 @@ fn try_set_lapsing(weak_world: &WeakWorld, context: &NodeContext, lapsing: bool)
     true
 }
 
-/// Fetches the full states of `keys` from the connected replicas, like the replication driver's `complete`.
-/// Returns the keys that are still missing and the replicas that responded.
+/// Fetches the full records of `keys` from the connected replicas, nearest first. Returns the keys that are
+/// still missing and the replicas that responded.
 async fn fetch_full_records(
     weak_world: &WeakWorld,
     context: &NodeContext,
@@ -275,8 +280,8 @@ async fn fetch_full_records(
 }
 
 impl World {
-    /// Reports to the membership that the node has all the data for a layout version. Does nothing if a
-    /// report is already in flight.
+    /// Proposes `Change::Synced`, which reports that the node has all the data that `layout_version` assigns
+    /// to it. Does nothing if such a proposal is already in progress.
     pub(super) fn report_synced(
         &mut self,
         process: (NodeId, u64),
@@ -305,8 +310,8 @@ impl World {
     }
 }
 
-/// Completes all partial records, persists them, and proposes `Change::Synced`. Returns `None` if any step
-/// fails.
+/// Fetches the full state of every incomplete record in `partitions`, persists the records, and then proposes
+/// `Change::Synced`. Returns `None` if any step fails.
 async fn try_report_synced(
     weak_world: &WeakWorld,
     context: &NodeContext,

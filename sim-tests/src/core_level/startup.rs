@@ -169,8 +169,8 @@ async fn boot_node(
     announce_address(weak_world, process, &join).await
 }
 
-/// Proposes the join until the cluster accepts or rejects it. Returns the new replica ID and the cluster
-/// state.
+/// Proposes the membership change `join` repeatedly, until the cluster accepts or rejects it. Returns the
+/// node's new replica ID and the cluster state.
 async fn join_cluster(
     weak_world: &Weak<Mutex<World>>,
     process: (NodeId, u64),
@@ -209,8 +209,8 @@ async fn announce_address(
     }
 }
 
-/// Runs `action` on the locked world. Fails if the run has ended, the node's generation has changed, or
-/// `action` returns `None`.
+/// Locks the simulation's `World`, and runs `action` on it. Fails if the run has ended, the node has stopped
+/// or restarted since `generation`, or `action` returns `None`.
 fn with_world<T>(
     weak_world: &Weak<Mutex<World>>,
     (node, generation): (NodeId, u64),
@@ -260,8 +260,8 @@ pub(super) fn replication_config(shape: &ClusterShape) -> ReplicationConfig {
 }
 
 impl World {
-    /// Assembles the running node from its parts, and starts its replication core, background tasks and
-    /// dialers.
+    /// Builds the `RunningNode` of a node that has opened its engine. Then starts its replication state
+    /// machine and background tasks, and dials its peers.
     fn finish_startup(
         &mut self,
         context: Arc<NodeContext>,

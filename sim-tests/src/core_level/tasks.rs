@@ -13,7 +13,7 @@ use tokio::task::AbortHandle;
 
 use crate::plan::LatencyRange;
 
-/// The handles of finished tasks are pruned once the list has this many entries.
+/// The number of stored task handles at which a `TaskGroup` discards the handles of finished tasks.
 const HANDLES_MAX: usize = 64;
 
 /// The latency model of a node's disk.

@@ -1,4 +1,5 @@
-//! True simulated time: the runtime's paused clock, measured from the start of the run.
+//! The true time of a simulation, without any node's clock skew. It is tokio's paused clock, measured from
+//! the start of the run.
 
 use std::time::Duration;
 

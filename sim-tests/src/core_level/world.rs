@@ -28,7 +28,8 @@ pub(super) type SharedWorld = Arc<Mutex<World>>;
 
 type WorldAction = Box<dyn FnOnce(&mut World) + Send>;
 
-/// An action scheduled for a point in simulated time. `sequence` orders actions with the same time.
+/// An action scheduled for a point in simulated time. Actions with the same time run in the order in which
+/// they were scheduled.
 struct ScheduledAction {
     at_us: u64,
     sequence: u64,
@@ -66,13 +67,14 @@ pub(super) struct World {
     pub(super) nodes: Vec<Machine>,
     pub(super) connections: BTreeMap<u64, LinkConnection>,
     pub(super) connections_opened: u64,
-    /// The dialed peer and the dial time in microseconds, by connection ID.
+    /// For each connection ID, the peer that was dialed and the time of the dial in microseconds.
     pub(super) dials: BTreeMap<u64, (sojourn_node::session::ReplicaId, u64)>,
     pub(super) raft: SimRaft,
     pub(super) sessions: ClientSessions,
     pub(super) faults: FaultTracker,
     pub(super) observer: Observer,
-    /// Whether the comparison phase has begun. Idle sessions no longer lapse then.
+    /// Whether the final comparison of replicas has begun. From then on, nodes stop expiring idle sessions,
+    /// so that their records do not change.
     pub(super) is_comparing: bool,
     /// Whether the run has ended, which stops the event loop.
     pub(super) has_ended: bool,
@@ -128,7 +130,8 @@ impl World {
         }
     }
 
-    /// Adds `detail` to the trace hash, which is used to check that runs are deterministic.
+    /// Mixes `detail` into the run's trace hash. Two runs of the same plan must produce the same hash, which
+    /// shows that the simulation is deterministic.
     pub(super) fn trace(&mut self, detail: &impl Hash) {
         self.recorder.trace(self.time.now_us(), detail);
     }
@@ -182,11 +185,11 @@ impl World {
         });
     }
 
-    /// Polls `work` once immediately, continues it as a task of the node if it is pending, and passes its
-    /// result to `on_done`.
+    /// Runs `work` as a task of `node`, and passes its result to `on_done`. The first poll of `work` happens
+    /// immediately, inside this call.
     ///
-    /// `work` must not lock the world, because the caller holds the lock during the first poll. `on_done` may
-    /// use the world.
+    /// `work` must not lock the `World`, because the caller holds that lock during the first poll. `on_done`
+    /// may use the `World`.
     pub(super) fn run_on_node<T: Send + 'static>(
         &mut self,
         (node, generation): (NodeId, u64),
@@ -265,8 +268,8 @@ pub(super) async fn run_event_loop(sim: &SharedWorld) {
     }
 }
 
-/// Derives an independent seed for the purpose `label`, so that random draws for one purpose do not affect
-/// another.
+/// Derives a random seed from the plan's seed and `label`. Each use of randomness has its own label, so that
+/// its draws do not affect the others.
 pub(super) fn derive_seed(plan: &Plan, label: &str) -> u64 {
     xxh3_64_with_seed(label.as_bytes(), plan.seed)
 }

@@ -1,4 +1,5 @@
-//! Tracks which fault classes were injected, which had an effect, and which had an effect in the same run.
+//! Tracks fault coverage over many runs: which kinds of fault were injected, which of them had an effect, and
+//! which pairs of them had an effect in the same run.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,18 +7,18 @@ use crate::plan::{FaultClass, Level};
 pub use crate::plan::{is_fault_supported, supported_fault_classes};
 use crate::record::RunOutcome;
 
-/// The numbers of runs that exercised one fault class.
+/// How many runs exercised one kind of fault.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct FaultRunCounts {
     /// The number of runs in which the fault was injected.
     pub injected: u64,
-    /// The number of runs in which the fault had an effect.
+    /// The number of runs in which the fault had an observable effect on the cluster.
     pub had_effect: u64,
     /// The number of runs in which a Redis write was acknowledged while the fault was active.
     pub with_redis_writes: u64,
 }
 
-/// The fault coverage of a set of runs.
+/// Which kinds of fault, and which pairs of them, a set of runs has exercised.
 #[derive(Clone, Debug, Default)]
 pub struct Coverage {
     counts_by_class: BTreeMap<FaultClass, FaultRunCounts>,
@@ -25,7 +26,7 @@ pub struct Coverage {
 }
 
 impl Coverage {
-    /// Adds the faults of one run to the coverage.
+    /// Records which kinds of fault one run injected, and which of them had an effect.
     pub fn add(&mut self, outcome: &RunOutcome) {
         for (class, observed) in &outcome.faults {
             let counts = self.counts_by_class.entry(*class).or_default();
@@ -40,33 +41,34 @@ impl Coverage {
         }
     }
 
-    /// Returns the run counts for a fault class.
+    /// Returns how many runs injected the given kind of fault, and in how many it had an effect.
     #[must_use]
     pub fn counts_for(&self, class: FaultClass) -> FaultRunCounts {
         self.counts_by_class.get(&class).copied().unwrap_or_default()
     }
 
-    /// Returns the number of injections, counting each fault class at most once per run.
+    /// Returns the number of faults injected over all runs. Each kind of fault counts at most once per run.
     #[must_use]
     pub fn total_injected(&self) -> u64 {
         self.counts_by_class.values().map(|counts| counts.injected).sum()
     }
 
-    /// Returns the number of fault class pairs that had an effect in the same run, and the number of possible
-    /// pairs at `level`.
+    /// Returns `(covered, possible)` counts of pairs of fault kinds. A pair is covered if both kinds had an
+    /// effect in the same run. The possible pairs are those that the simulation `level` supports.
     #[must_use]
     pub fn pair_counts(&self, level: Level) -> (usize, usize) {
         let classes = supported_fault_classes(level).count();
         (self.pairs_with_effect.len(), classes * classes.saturating_sub(1) / 2)
     }
 
-    /// Returns the fault classes that `level` supports, but that have not had an effect in any run.
+    /// Returns the kinds of fault that the simulation `level` supports, but that have not had an effect in
+    /// any run.
     pub fn uncovered_classes(&self, level: Level) -> impl Iterator<Item = FaultClass> {
         supported_fault_classes(level).filter(|class| self.counts_for(*class).had_effect == 0)
     }
 
-    /// Returns the fault classes during which no Redis write was acknowledged. Returns nothing for the core
-    /// level, which has no Redis clients.
+    /// Returns the kinds of fault during which no Redis write was acknowledged in any run. Returns nothing
+    /// for `Level::Core`, which does not simulate Redis clients.
     pub fn classes_without_redis_writes(&self, level: Level) -> impl Iterator<Item = FaultClass> {
         supported_fault_classes(level)
             .filter(move |class| level == Level::Full && self.counts_for(*class).with_redis_writes == 0)

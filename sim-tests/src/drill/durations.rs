@@ -45,8 +45,8 @@ impl<'de> Deserialize<'de> for Millis {
     }
 }
 
-/// A latency, deserialized from a fixed value such as `40ms` or a range such as `30ms..50ms`. Each message
-/// gets a random latency from the range.
+/// A network latency, deserialized from a fixed value such as `40ms` or a range such as `30ms..50ms`. With a
+/// range, each simulated message gets a random latency within it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct LatencySpec(pub(super) LatencyRange);
 

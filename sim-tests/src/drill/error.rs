@@ -1,6 +1,6 @@
 //! The error type for invalid drill files.
 
-/// A problem in a drill file, and its location.
+/// A problem in the TOML file that describes a simulated outage (a drill), and its location in that file.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{}{detail}", line_prefix(*line))]
 pub struct DrillError {

@@ -8,10 +8,11 @@ use super::file::DrillFile;
 use crate::plan::{Fault, PlannedFault, supported_fault_classes};
 use crate::prose::{ClusterNames, format_duration_ms};
 
-/// The duration of a fault that has no `for` field.
+/// How long a fault lasts, in milliseconds, if its `[[fault]]` table does not set the `for` key.
 const DURATION_MS_DEFAULT: u64 = 10_000;
 
-/// Parses all faults of a drill file. `text` is the file's source, which errors need for their line numbers.
+/// Parses all `[[fault]]` tables of a drill file. `text` is the file's source, which is needed to report line
+/// numbers in errors.
 pub(super) fn parse_faults(text: &str, file: &DrillFile) -> Result<Vec<PlannedFault>, DrillError> {
     let names = ClusterNames::new(&file.cluster_shape());
     file.fault.iter().map(|table| parse_fault(text, file, table, &names)).collect()

@@ -20,8 +20,8 @@ pub(super) struct FaultFieldReader<'a> {
     file_text: &'a str,
     table_offset: usize,
     unread_fields: FaultTable,
-    /// The field names that were looked up so far. An error about an unknown field lists them as the allowed
-    /// ones.
+    /// The field names that have been looked up so far. If the table has an unknown field, the error message
+    /// lists these names as the valid choices.
     allowed_fields: Vec<&'static str>,
     names: &'a ClusterNames,
 }
@@ -32,7 +32,7 @@ impl<'a> FaultFieldReader<'a> {
         Self { file_text, table_offset: table.span().start, unread_fields, allowed_fields: Vec::new(), names }
     }
 
-    /// Creates an error that points at the start of the fault's table.
+    /// Creates an error that reports the first line of this `[[fault]]` table as its location.
     pub(super) fn error(&self, detail: impl Into<String>) -> DrillError {
         DrillError::at_offset(self.file_text, self.table_offset, detail)
     }
@@ -59,8 +59,8 @@ impl<'a> FaultFieldReader<'a> {
         value.ok_or_else(|| self.error(format!("this fault needs `{name}`; expected {expected}")))
     }
 
-    /// Reads a required field whose value must be one of the given keywords, and returns the item paired with
-    /// that keyword.
+    /// Reads the required field `name`, whose value must be one of the strings in `keywords`. Returns the
+    /// value that `keywords` pairs with that string.
     pub(super) fn read_keyword<T>(
         &mut self,
         name: &'static str,
@@ -117,7 +117,8 @@ impl FaultParameterSource for FaultFieldReader<'_> {
         })
     }
 
-    /// Reads the `cut` field. By default, a network partition drops messages.
+    /// Reads the `cut` field, which selects whether a network partition drops or delays messages. The default
+    /// is to drop them.
     fn partition_mode(&mut self) -> Result<PartitionMode, DrillError> {
         let cut = self.read_optional("cut", |value| match expect_string(value)? {
             "drop" => Ok(PartitionMode::Drop),

@@ -8,7 +8,7 @@ use super::error::DrillError;
 use super::fields::FaultTable;
 use crate::plan::{ClusterShape, Consistency, Durability, LatencyRange, Level, RegionShape};
 
-/// The contents of a drill's TOML file.
+/// The contents of a drill file: the TOML description of a cluster, a workload and the faults to simulate.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct DrillFile {
@@ -22,7 +22,7 @@ pub(super) struct DrillFile {
     /// The time limit for the replicas to converge after the workload ends.
     #[serde(default = "lasts_default")]
     pub(super) converges_within: Millis,
-    /// The file's `[[region]]` tables.
+    /// The cluster's regions, from the file's `[[region]]` tables.
     #[serde(default)]
     region: Vec<RegionConfig>,
     replicas_per_region: Option<u32>,
@@ -66,11 +66,12 @@ struct SessionTimeouts {
 pub(super) struct WorkloadConfig {
     /// The number of clients, which are spread evenly over the regions.
     pub(super) clients: u16,
-    /// The number of users, each of whom has one session at a time.
+    /// The number of simulated users. Each user has one session at a time.
     pub(super) sessions: u32,
-    /// The request rate of all users together.
+    /// The combined number of requests per second from all simulated users.
     pub(super) calls_per_second: f64,
-    /// The percentage of requests that a random client sends instead of the user's usual client.
+    /// The percentage of a user's requests that go through a randomly chosen client, possibly in another
+    /// region, instead of the user's usual client.
     pub(super) roaming_percent: u8,
     pub(super) consistency: Consistency,
     pub(super) durability: Durability,
@@ -79,16 +80,16 @@ pub(super) struct WorkloadConfig {
     pub(super) mix: ActionWeights,
 }
 
-/// The relative weight of each kind of request in the workload.
+/// The relative frequency of each kind of request in the workload.
 #[derive(Clone, Copy, Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct ActionWeights {
     pub(super) read: u32,
-    /// The weight of requests that set an attribute.
+    /// The relative frequency of requests that set a session attribute.
     pub(super) set: u32,
-    /// The weight of requests that remove an attribute.
+    /// The relative frequency of requests that remove a session attribute.
     pub(super) remove: u32,
-    /// The weight of requests that increment a counter.
+    /// The relative frequency of requests that increment a session counter.
     pub(super) add: u32,
     pub(super) add_member: u32,
     pub(super) remove_member: u32,
@@ -182,7 +183,8 @@ impl DrillFile {
         self.workload.validate(self.lasts.0)
     }
 
-    /// Builds the cluster's shape. The session count starts at zero, and grows as the workload is generated.
+    /// Builds the topology and settings of the simulated cluster. The session count starts at zero, and the
+    /// workload generator increases it.
     pub(super) fn cluster_shape(&self) -> ClusterShape {
         let largest = self.region.iter().map(|region| u32::from(region.nodes)).max().unwrap_or(1);
         let regions =
@@ -242,7 +244,7 @@ impl WorkloadConfig {
 }
 
 impl ActionWeights {
-    /// Returns the weights in the order in which the fields are declared.
+    /// Returns the request weights as an array, in the order in which the struct declares its fields.
     pub(super) fn to_array(self) -> [u32; 9] {
         let Self { read, set, remove, add, add_member, remove_member, login, touch, revoke } = self;
         [read, set, remove, add, add_member, remove_member, login, touch, revoke]

@@ -17,7 +17,8 @@ use self::file::DrillFile;
 use crate::plan::{Level, PLAN_VERSION, Plan, PlannedFault};
 use crate::plan_validation;
 
-/// A parsed and validated drill, from which plans can be generated.
+/// A simulated outage that a user described in a TOML file, parsed and validated. It generates one simulation
+/// plan per seed.
 #[derive(Debug)]
 pub struct Drill {
     file: DrillFile,
@@ -25,7 +26,7 @@ pub struct Drill {
 }
 
 impl Drill {
-    /// Parses and validates a drill from TOML text.
+    /// Parses and validates the TOML text of a drill file.
     ///
     /// # Errors
     /// Returns a [`DrillError`] with the problem, the allowed values, and the line number if there is one.
@@ -46,14 +47,14 @@ impl Drill {
         &self.file.name
     }
 
-    /// Returns the simulation level at which the drill runs.
+    /// Returns whether the drill simulates only the core logic or whole nodes.
     #[must_use]
     pub fn level(&self) -> Level {
         self.file.level
     }
 
-    /// Generates the plan for a seed. The seed determines the workload and the randomness of the run, but the
-    /// cluster and the faults are the same for every seed.
+    /// Generates the simulation plan for a seed. The seed determines the workload and the randomness of the
+    /// run, but the cluster and the faults are the same for every seed.
     #[must_use]
     pub fn plan(&self, seed: u64) -> Plan {
         let mut shape = self.file.cluster_shape();

@@ -1,35 +1,38 @@
-//! Logout probes: sessions that are logged out and then presented again in every region, like a stolen
-//! cookie.
+//! Measures how long a logout takes to reach other regions. Dedicated sessions are logged out and then used
+//! again in every region, like a stolen cookie. Each such request is a logout probe.
 //!
-//! The regular workload rarely does that, so it cannot measure how long a logout takes to reach other
-//! regions.
+//! The regular workload rarely uses a session after its logout, so it cannot provide this measurement.
 
 use super::file::DrillFile;
 use crate::plan::{Action, ClusterShape, IdChoice, PlannedFault, PlannedOperation, SessionId, TokenChoice};
 
-/// The maximum number of faults that get logout probes, which bounds the size of a plan.
+/// The maximum number of faults during which logout propagation is measured. Each measurement adds many
+/// requests, so this limit bounds the size of a plan.
 const PROBED_FAULTS_MAX: usize = 16;
-/// How long before its logout a session is created, so that it has time to replicate to every region.
+/// How long before its logout a test session is created, so that it has time to replicate to every region.
 const CREATION_LEAD_MS: u64 = 2_000;
-/// How long after the start of a fault the logout is sent.
+/// How long after the start of a fault the test session is logged out.
 const LOGOUT_DELAY_MS: u64 = 100;
-/// How long probing continues after a fault ends, or after the logout if there is no fault.
+/// How long clients keep trying the logged-out session after the fault ends. If there is no fault, this time
+/// counts from the logout.
 const PROBE_TAIL_MS: u64 = 10_000;
-/// The delay before the first probe. The interval then doubles until it reaches `STEADY_INTERVAL_MS`.
+/// The delay between a logout and the first request that tries the session again. The interval between such
+/// requests then doubles until it reaches `STEADY_PROBE_INTERVAL_MS`.
 const FIRST_INTERVAL_MS: u64 = 20;
 const STEADY_INTERVAL_MS: u64 = 250;
-/// The approximate maximum number of probes per session and region. During a long fault, the interval grows
-/// instead.
+/// The approximate maximum number of requests that each region sends with one logged-out session. During a
+/// long fault, the requests are spaced further apart to stay within this limit.
 const PROBES_MAX: u64 = 200;
 
-/// Returns whether `client` sends logout probes. A drill has one such client per region, numbered after the
-/// workload's clients.
+/// Returns whether `client` is dedicated to testing if logged-out sessions are still accepted. There is one
+/// such client per region, numbered after the workload's clients.
 pub(crate) fn is_probe_client(shape: &ClusterShape, client: u16) -> bool {
     usize::from(client) + shape.regions.len() >= usize::from(shape.clients)
 }
 
-/// Plans a logout in every region at the start of the run and of each fault, and the probes that follow each
-/// logout. Adds the clients and sessions that they need to `shape`.
+/// Plans the requests that measure logout propagation. At the start of the run and of each fault, every
+/// region logs out a test session, and all regions then keep trying that session. Adds the required clients
+/// and sessions to `shape`.
 pub(super) fn generate_probes(
     file: &DrillFile,
     faults: &[PlannedFault],
@@ -76,8 +79,8 @@ pub(super) fn generate_probes(
     operations
 }
 
-/// Returns the times and actions with which each region presents a session after its logout. Some probes are
-/// touches, which keep the session from expiring, as a thief would.
+/// Returns the times and actions of the requests with which each region tries a session after its logout.
+/// Most are reads. Some extend the idle timeout, as a thief would to keep the session from expiring.
 fn probe_schedule(logout_ms: u64, duration_ms: u64, idle_timeout_ms: u64) -> Vec<(u64, Action)> {
     let interval_ms_max = STEADY_INTERVAL_MS.max(duration_ms / PROBES_MAX);
     let mut probes = Vec::new();

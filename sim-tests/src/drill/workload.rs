@@ -1,26 +1,26 @@
-//! Generates the users' requests of a drill from a seed.
+//! Generates the simulated users' requests for a drill, from a seed.
 
 use sojourn_node::env::{Rng, SeedableRng, StdRng};
 
 use super::file::{DrillFile, WorkloadConfig};
 use crate::plan::{Action, ClusterShape, IdChoice, PlannedOperation, SessionId, TokenChoice};
 
-/// The time by which every user's first session is created.
+/// Every user's first session is created within this many milliseconds of the start of the workload.
 const CREATION_WINDOW_MS: u64 = 2_000;
-/// The pause between a session's creation and its first use, and between a logout and the user's next
-/// session.
+/// How long a simulated user waits before using a new session. A user also waits this long after a logout
+/// before creating the next session.
 const USER_PAUSE_MS: u64 = 500;
 
 /// A simulated user and that user's current session.
 struct User {
     client: u16,
     session: SessionId,
-    /// The earliest time at which the session may be used.
+    /// The earliest time at which the user sends a request with the current session.
     usable_from_ms: u64,
 }
 
-/// Generates the requests of all users. A user who logs out gets a new session. Every session is added to the
-/// count in `shape`.
+/// Generates the requests of all simulated users. A user who logs out gets a new session. Increments
+/// `shape.sessions` for every session created.
 pub(super) fn generate_workload(
     seed: u64,
     file: &DrillFile,

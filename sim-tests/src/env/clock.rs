@@ -14,7 +14,7 @@ pub(crate) struct HostClock {
     skew: Mutex<ClockSkew>,
 }
 
-/// How far a wall clock deviates from true time.
+/// The offset and drift of a host's wall clock, relative to true simulated time.
 #[derive(Clone, Copy, Default)]
 struct ClockSkew {
     offset_ms: i64,
@@ -37,7 +37,7 @@ impl HostClock {
         skew.was_read = false;
     }
 
-    /// Sets the drift rate in parts per million. The offset accumulated so far remains.
+    /// Sets the wall clock's drift rate, in parts per million. The offset from earlier drift is kept.
     pub(crate) fn set_drift_ppm(&self, ppm: i32) {
         let now_ms = self.elapsed_ms();
         let mut skew = self.skew.lock();
@@ -80,8 +80,8 @@ impl Clock for HostClock {
         (START_UNIX_MS + now_ms).saturating_add_signed(skew.offset_at_ms(now_ms))
     }
 
-    /// Returns the simulated time. While a host is being dropped, turmoil's clock is unavailable, so the
-    /// recorder's time is used instead.
+    /// Returns the simulated time since the start of the run. Falls back to the recorder's time while a host
+    /// is being dropped, because the `turmoil` simulator's clock is unavailable then.
     fn monotonic(&self) -> Duration {
         let recorder_time = Duration::from_micros(self.recorder.now_us());
         turmoil::in_simulation().then(turmoil::sim_elapsed).flatten().unwrap_or(recorder_time)

@@ -1,6 +1,6 @@
-//! Injects network faults between hosts, in a layer below TLS and above turmoil.
+//! Injects network faults between hosts, in a layer below TLS and above the `turmoil` network simulator.
 //!
-//! turmoil can drop the messages between two hosts. This module adds what turmoil cannot do: holding back
+//! `turmoil` can drop the messages between two hosts. This module adds what `turmoil` cannot do: holding back
 //! messages in only one direction, resetting the connections between two hosts, and turning packet loss into
 //! a retransmission delay.
 
@@ -24,18 +24,20 @@ pub(crate) struct HostId(pub(crate) u16);
 /// The effect of a fault on the messages from one host to another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum LinkEffect {
-    /// Messages are dropped. turmoil implements this effect.
+    /// Messages are dropped. The `turmoil` network simulator drops them, and this layer only tracks the
+    /// fault.
     Drop,
     /// Messages are held back until the fault ends.
     Hold,
-    /// Messages have extra latency. turmoil implements this effect.
+    /// Messages have extra latency. The `turmoil` network simulator adds the latency, and this layer only
+    /// tracks the fault.
     Delay,
 }
 
 /// One direction between two hosts, as `(sender, receiver)`.
 pub(crate) type DirectedLink = (HostId, HostId);
 
-/// The initial retransmission timeout. RFC 6298 specifies one second, but Linux uses this value.
+/// TCP's initial retransmission timeout. RFC 6298 specifies one second, but Linux uses 200 ms.
 const RETRANSMIT_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// Tracks the network faults and connections between all hosts. Clones share the same state.
@@ -48,7 +50,8 @@ pub(crate) struct NetworkFaultLayer {
 
 struct FaultLayerState {
     hosts: BTreeMap<IpAddr, HostId>,
-    /// The effects on each link, by fault index.
+    /// For each link between two hosts, the effect of each active fault. The inner key is the fault's index
+    /// in the plan.
     effects: BTreeMap<DirectedLink, BTreeMap<usize, LinkEffect>>,
     /// The active packet loss fault: its index, and its loss rate in parts per thousand.
     packet_loss: Option<(usize, u16)>,
@@ -56,7 +59,7 @@ struct FaultLayerState {
     connections: BTreeMap<u64, Arc<ConnectionEnd>>,
     connections_opened: u64,
     rng: StdRng,
-    /// The new port of each host that has moved, by host name.
+    /// The new port of each host whose address a fault has changed, by host name.
     moved_ports: BTreeMap<String, u16>,
 }
 
@@ -91,12 +94,12 @@ impl NetworkFaultLayer {
         id
     }
 
-    /// Makes a host listen on another port from its next start.
+    /// Makes the host called `name` listen on `port`, beginning with its next start.
     pub(crate) fn move_host(&self, name: &str, port: u16) {
         self.state.lock().moved_ports.insert(name.to_owned(), port);
     }
 
-    /// Returns the current address of `host:port`, which differs if the host has moved.
+    /// Returns `authority` (`host:port`) with the host's current port, which a fault may have changed.
     pub(crate) fn resolve_address(&self, authority: &str) -> String {
         let moved = authority.rsplit_once(':').and_then(|(host, _)| {
             let port = self.state.lock().moved_ports.get(host).copied()?;
@@ -126,7 +129,8 @@ impl NetworkFaultLayer {
         self.wake_all();
     }
 
-    /// Starts packet loss on all links, at a rate of `permille` per thousand messages.
+    /// Starts packet loss on all links. `permille` is the loss rate in parts per thousand, and `fault` is the
+    /// fault's index in the plan.
     pub(crate) fn set_packet_loss(&self, fault: usize, permille: u16) {
         self.state.lock().packet_loss = Some((fault, permille));
     }
@@ -160,7 +164,7 @@ impl NetworkFaultLayer {
         !hit.is_empty()
     }
 
-    /// Returns the faults that have affected a message since the previous call.
+    /// Returns the indexes of the faults that have affected a message since the previous call.
     pub(crate) fn take_observed_faults(&self) -> BTreeSet<usize> {
         std::mem::take(&mut self.state.lock().observed_faults)
     }
@@ -190,7 +194,8 @@ impl NetworkFaultLayer {
         self.state.lock().connections.remove(&connection.id);
     }
 
-    /// Waits until no fault holds back messages between two hosts, as a TCP handshake would.
+    /// Waits until no fault holds back messages between two hosts in either direction. This simulates a TCP
+    /// handshake, which needs both directions.
     pub(super) async fn wait_until_unblocked(&self, local: IpAddr, peer: IpAddr) {
         let mut changes = self.fault_ended.subscribe();
         let link = {
@@ -212,7 +217,8 @@ impl NetworkFaultLayer {
         self.mark_faults_observed((connection.local_host, connection.peer_host));
     }
 
-    /// Traces a read of `bytes` bytes. Returns a retransmission delay if packet loss hits the data.
+    /// Adds a read of `bytes` bytes to the run's trace hash. Returns a retransmission delay if the data is
+    /// randomly chosen for packet loss.
     pub(super) fn on_read(&self, connection: &ConnectionEnd, bytes: usize) -> Option<Duration> {
         self.recorder.trace(&("read", connection.id, bytes));
         let mut state = self.state.lock();
@@ -232,7 +238,7 @@ impl NetworkFaultLayer {
             .is_some_and(|effects| effects.values().any(|effect| *effect == LinkEffect::Hold))
     }
 
-    /// Marks all faults on `link` as observed, because a message is using it.
+    /// Records that every fault on `link` has had an effect. Called when a message uses the link.
     fn mark_faults_observed(&self, link: DirectedLink) {
         let mut state = self.state.lock();
         let faults: Vec<usize> =

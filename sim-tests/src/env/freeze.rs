@@ -5,7 +5,7 @@ use std::task::Waker;
 
 use parking_lot::Mutex;
 
-/// Tracks whether a host is frozen, and which of its tasks to wake when it resumes.
+/// Tracks whether a host's tasks are suspended (frozen), and which tasks to wake when the host resumes.
 #[derive(Default)]
 pub(crate) struct Freezer {
     is_frozen: AtomicBool,

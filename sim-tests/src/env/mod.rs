@@ -1,4 +1,5 @@
-//! Simulated clocks, disks, networks and task spawning for the nodes and clients of the full level.
+//! Simulated clocks, disks, networks and task spawning for full-level simulations, which run whole nodes and
+//! clients.
 
 mod clock;
 mod connector;

@@ -15,7 +15,8 @@ pub(crate) struct SimNetwork {
     pub(crate) fault_layer: NetworkFaultLayer,
     /// The name of the local host.
     pub(crate) host: String,
-    /// Whether to dial a moved host at its new address, as a client does through service discovery.
+    /// Whether to dial a host's new port after a fault has changed it. This simulates a client that uses
+    /// service discovery.
     pub(crate) follows_moves: bool,
 }
 

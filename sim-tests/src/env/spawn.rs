@@ -11,7 +11,8 @@ use sojourn_node::env::Spawn;
 use super::disk::DiskLatency;
 use super::freeze::Freezer;
 
-/// Spawns tasks that freeze and die with their host. Blocking work runs after a simulated disk latency.
+/// Spawns tasks that are suspended while their host is frozen, and dropped when it crashes. Blocking work
+/// runs after a simulated disk latency.
 pub(crate) struct SimSpawn {
     pub(crate) freezer: Arc<Freezer>,
     pub(crate) disk_latency: Arc<DiskLatency>,

@@ -1,4 +1,5 @@
-//! The state through which the clients, the observer and the faults of a full-level run coordinate.
+//! Shared in-memory state through which the simulated clients, the observer and the faults coordinate,
+//! bypassing the simulated network.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -18,18 +19,18 @@ pub(super) enum RunStage {
     Start,
     /// Clients send the planned requests while faults are injected.
     Chaos {
-        /// When the chaos phase started, in microseconds.
+        /// The simulated time at which fault injection and the planned requests began, in microseconds.
         started_us: u64,
     },
     /// All faults end, and the replicas converge.
     Heal,
     /// New requests must succeed in every region.
     Liveness,
-    /// Every session is read on every node.
+    /// Every session is read on every node, to check that the replicas are identical.
     Comparison,
 }
 
-/// The step that a region's backup operator should perform next.
+/// The next step of the simulated operator who backs up the namespace and later restores it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum BackupStep {
     Create {
@@ -38,13 +39,13 @@ pub(super) enum BackupStep {
     Restore {
         region: usize,
     },
-    /// No backup is in progress. The last restore imported `records` records.
+    /// No backup is in progress. The last restore imported `imported_record_count` records.
     Idle {
         records: usize,
     },
 }
 
-/// The latest status that the observer read from a node.
+/// The latest status that the simulator's observer task fetched from a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct StatusReport {
     pub(super) received_us: u64,
@@ -52,10 +53,11 @@ pub(super) struct StatusReport {
     pub(super) replica_id: u32,
     pub(super) digests: BTreeMap<u16, u128>,
     pub(super) records: u64,
-    /// The size of the replicated writes that the node defers because their timestamps are in the future.
+    /// The total size of the replicated writes that the node has not applied yet, because their timestamps
+    /// are too far in the future.
     pub(super) deferred_bytes: u64,
-    /// The number of partitions that the node is handing over, and whose replicas do not all have its data
-    /// yet.
+    /// The number of partitions that the node is handing over, and for which some new replica has not yet
+    /// confirmed that it has the data.
     pub(super) unconfirmed_partitions: u32,
 }
 
@@ -92,9 +94,10 @@ impl KnownSession {
     }
 }
 
-/// The state that all hosts of a full-level run share outside the simulated network.
+/// The state that all simulated hosts share directly in memory, without using the simulated network.
 pub(super) struct Blackboard {
-    /// The number of sessions in the plan. Sessions with higher numbers belong to the liveness phase.
+    /// The number of sessions in the plan. Sessions with higher numbers are created after the faults have
+    /// ended, to check that the cluster serves requests again.
     pub(super) planned_session_count: u32,
     pub(super) stage: watch::Sender<RunStage>,
     /// The region that an overload fault currently targets, if any.
@@ -106,35 +109,40 @@ pub(super) struct Blackboard {
 #[derive(Default)]
 pub(super) struct BlackboardState {
     pub(super) reports: BTreeMap<NodeId, StatusReport>,
-    /// The node of each replica ID. Replica IDs are never reused.
+    /// Maps each replica ID to its simulated node. An entry never becomes stale, because replica IDs are
+    /// never reused.
     pub(super) nodes_by_replica_id: BTreeMap<u32, NodeId>,
-    /// The number of active members in the latest member list that the observer read.
+    /// The number of active cluster members, according to the member list that was most recently fetched from
+    /// any node.
     pub(super) active_member_count: usize,
     pub(super) sessions: BTreeMap<SessionId, KnownSession>,
-    /// The sessions whose create request is in flight. This ensures that each session is created once, with
-    /// one ID.
+    /// The sessions whose create request is in flight. Clients skip another create request for these
+    /// sessions, so that no session gets two IDs.
     pub(super) pending_creations: BTreeSet<SessionId>,
     pub(super) clients_connected: usize,
     pub(super) clients_done: usize,
     /// The number of regions whose change feed client has connected.
     pub(super) feeds_started: usize,
     pub(super) liveness_regions_done: usize,
-    /// The Redis keys of the browser sessions that were logged out.
+    /// The Redis keys of the simulated web sessions that were logged out.
     pub(super) redis_deleted_keys: Vec<String>,
-    /// The number of regions that have verified that no key in `redis_deleted_keys` came back.
+    /// The number of regions that have verified that no key in `logged_out_redis_keys` exists again.
     pub(super) redis_regions_checked: usize,
-    /// The number of regions whose Redis clients have finished their tasks.
+    /// The number of regions whose Redis clients have finished their planned workload.
     pub(super) redis_regions_done: usize,
-    /// The number of regions whose Redis clients have read every key for the comparison.
+    /// The number of regions whose Redis clients have read every key at the end of the run, so that the
+    /// regions' values can be compared.
     pub(super) redis_regions_compared: usize,
     pub(super) redis_request_count: usize,
     pub(super) redis_connection_count: usize,
-    /// The nodes that run without being members. Redis clients never connect to them.
+    /// The running nodes that are not cluster members, such as a node with a cloned disk. Redis clients never
+    /// connect to them.
     pub(super) non_members: BTreeSet<NodeId>,
-    /// For each node probed in the comparison phase, the sessions that could not be read yet.
+    /// For each node, the sessions that the final comparison of replicas could not read yet. A node has no
+    /// entry before the first attempt.
     pub(super) unread_sessions: BTreeMap<NodeId, Vec<SessionId>>,
     pub(super) load_success_count: u64,
-    /// The membership changes that the operator has yet to commit, in order.
+    /// The membership changes that the simulated operator has yet to commit, oldest first.
     pub(super) pending_changes: VecDeque<Change>,
     /// The number of membership changes that the cluster has applied or rejected.
     pub(super) changes_completed: u64,
@@ -143,7 +151,7 @@ pub(super) struct BlackboardState {
 }
 
 impl BlackboardState {
-    /// Returns whether the comparison phase has read all sessions that `node` stores.
+    /// Returns whether the final comparison of replicas has read every session that `node` stores.
     pub(super) fn is_comparison_complete(&self, node: NodeId) -> bool {
         self.unread_sessions.get(&node).is_some_and(Vec::is_empty)
     }
@@ -173,15 +181,15 @@ impl Blackboard {
         *self.stage.borrow()
     }
 
-    /// Waits until the stage satisfies `reached`, and returns that stage.
+    /// Waits until the run's current phase satisfies `reached`, and returns that phase.
     pub(super) async fn wait_for_stage(&self, reached: impl FnMut(&RunStage) -> bool) -> RunStage {
         let mut stage = self.stage.subscribe();
         // The wait cannot fail, because `self` owns the sender.
         stage.wait_for(reached).await.map_or(RunStage::Comparison, |stage| *stage)
     }
 
-    /// Queues a membership change for the operator, and returns its sequence number. The change is complete
-    /// once `changes_completed` reaches that number.
+    /// Queues a membership change for the simulated operator, and returns its sequence number. The change is
+    /// complete once `completed_membership_change_count` reaches that number.
     pub(super) fn request_change(&self, change: Change) -> u64 {
         let mut state = self.state.lock();
         state.pending_changes.push_back(change);

@@ -14,8 +14,8 @@ use crate::interpose::with_seed;
 pub(super) const CLUSTER_ID: &str = "sim";
 /// The name in the certificate of the clients that send the plan's requests.
 pub(super) const CLIENT_NAME: &str = "sim";
-/// The seed for keys and signatures. It is the same in every run, because their lengths must not depend on
-/// the plan.
+/// The random seed for generating keys and signatures. It is the same in every run, so that the lengths of
+/// the certificates do not vary between runs.
 const CERTIFICATE_SEED: u64 = 0x736f_6a6f_7572_6e00;
 
 /// An error while creating the certificates.
@@ -92,7 +92,8 @@ impl ClusterCa {
         self.file_path("another", "key")
     }
 
-    /// Writes the grants file for all clients, and returns its path.
+    /// Writes the access control file that grants each simulated client its roles and namespaces, and returns
+    /// the file's path.
     pub(super) fn write_grants_file(&self) -> Result<PathBuf, CertificateError> {
         let grant = |client, namespace| {
             format!(
@@ -137,10 +138,12 @@ impl ClusterCa {
     }
 }
 
-/// Makes the certificate parser build its lookup tables on another thread.
+/// Parses `certificate` on another thread, so that the parser builds its lookup tables there. This keeps runs
+/// deterministic.
 ///
-/// The parser builds them once per process, and each new hash map changes the seeds of later hash maps on its
-/// thread. Without this step, the first run in a process would differ from later runs.
+/// The parser builds these hash maps once per process, and each new hash map changes the seeds of later hash
+/// maps on the same thread. If that happened on the simulation's thread, the first run in a process would
+/// differ from later runs.
 fn warm_up_certificate_parser(certificate: Vec<u8>) {
     let parse = move || drop(PeerIdentity::from_certificate(&certificate, CLUSTER_ID));
     // Only the side effect matters, so the result is ignored.

@@ -6,7 +6,7 @@ use super::certificates::{CLUSTER_ID, ClusterCa};
 use crate::plan::{Plan, has_redis_workload};
 use crate::run::RunError;
 
-/// The gRPC port of every node, until a fault moves the node.
+/// The initial gRPC port of every node. A `NodesMoved` fault assigns other ports.
 pub(super) const PORT: u16 = 7000;
 
 /// The Redis port of every node, in runs that have Redis clients.
@@ -20,7 +20,8 @@ pub(super) fn node_address(name: &str) -> String {
     format!("{name}:{PORT}")
 }
 
-/// Builds the configuration of one node. `seeds` contains node names, not addresses.
+/// Builds the configuration of one node. `seeds` lists the names (not the addresses) of the nodes that it
+/// contacts to join the cluster.
 pub(super) fn node_config(
     plan: &Plan,
     authority: &ClusterCa,

@@ -56,8 +56,8 @@ pub(super) fn proto_changes_for_action(action: Action, operation_index: usize) -
     Some(changes)
 }
 
-/// Converts a session from the client library to its observed content. `id` is the presented ID, or `None` if
-/// a rotation has replaced it.
+/// Converts a `Session` from the client library to the form that the invariant checks use. `id` is the
+/// session ID that the read sent, or `None` if a rotation has replaced that ID.
 pub(super) fn observed_content(session: &Session, id: Option<IdVersion>) -> ObservedContent {
     let text = |(name, value): (&String, &Value)| (name.clone(), to_lossy_string(value.as_bytes()));
     let members = session.sets.get(SET_NAME).into_iter().flatten();
@@ -72,8 +72,8 @@ pub(super) fn observed_content(session: &Session, id: Option<IdVersion>) -> Obse
     }
 }
 
-/// Converts the response to a `Get` with `id` to the observed session state. Returns `None` if the response
-/// reveals nothing about the session.
+/// Converts the response to a `Get` request to the session state that the invariant checks use. `id` is the
+/// session ID that the request sent. Returns `None` for errors that reveal nothing about the session.
 pub(super) fn observed_state(
     response: Result<pb::GetResponse, Status>,
     id: IdVersion,

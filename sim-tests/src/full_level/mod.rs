@@ -1,4 +1,5 @@
-//! The full level: runs the production node and client library on turmoil.
+//! The full level of the simulator: runs the production node and client library on the `turmoil` network
+//! simulator.
 //!
 //! Each node is a host that runs `sojourn_node::run::run`, with TLS, gRPC, Raft and the engine on a simulated
 //! disk. The clients of a region share one host. An additional host, which network partitions do not affect,
@@ -23,7 +24,8 @@ use crate::plan::Plan;
 use crate::record::{Recorder, RunOutcome, SharedRecorder};
 use crate::run::RunError;
 
-/// Runs a plan at the full level. The calling thread must not have used any randomness yet.
+/// Runs a simulation plan at the full level, which uses whole nodes and the real client library. The calling
+/// thread must not have used any randomness yet, or the run would not be reproducible.
 pub(crate) fn run(plan: &Plan, recorder: Recorder) -> Result<RunOutcome, RunError> {
     interpose::activate(plan.seed).map_err(RunError)?;
     let shared_recorder = SharedRecorder::new(recorder);

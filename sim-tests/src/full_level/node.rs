@@ -1,4 +1,5 @@
-//! A simulated node at the full level: its persistent state and its startup.
+//! A simulated node that runs the whole production server: its startup, and the state that survives its
+//! crashes.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
@@ -51,14 +52,16 @@ pub(super) struct SimNode {
     pub(super) state: Mutex<NodeState>,
     /// When the simulator last noticed that the process had exited, in microseconds.
     pub(super) exited_at_us: AtomicU64,
-    /// Requests a graceful shutdown of every process whose start number is at most this value.
+    /// Signals a graceful shutdown. The node's processes are numbered by `start_count`, and a process shuts
+    /// down once the value in this channel reaches its number.
     pub(super) shutdown_sender: watch::Sender<u32>,
     pub(super) recorder: SharedRecorder,
     pub(super) fault_layer: NetworkFaultLayer,
 }
 
 impl SimNode {
-    /// Sets the node's state, and records an event if the state changed.
+    /// Sets the node's state. If the state changed, also adds a `NodeStateChanged` event to the run's
+    /// history.
     pub(super) fn set_state(&self, state: NodeState) {
         let before = std::mem::replace(&mut *self.state.lock(), state);
         if before != state {
@@ -88,7 +91,8 @@ impl SimNode {
         self.shutdown_sender.send_replace(self.start_count());
     }
 
-    /// Runs the node's process once. This is the main future of the node's turmoil host.
+    /// Runs the node's process until it exits, and stores the exit status. This is the main future of the
+    /// node's simulated host.
     pub(super) async fn run(self: Arc<Self>) {
         let start_number = self.start_count.fetch_add(1, Ordering::Relaxed) + 1;
         *self.process_state.lock() = ProcessState::Running;
@@ -117,8 +121,8 @@ impl SimNode {
         sojourn_node::run::run(self.current_config(), env, store, shutdown).await
     }
 
-    /// Returns the node's configuration with the current addresses of all nodes, as an operator would
-    /// maintain it.
+    /// Returns the node's configuration, updated for any address changes of this node and its seed nodes. A
+    /// real operator would make the same edits.
     fn current_config(&self) -> Config {
         let mut config = self.config.clone();
         let node = &mut config.node;

@@ -1,5 +1,5 @@
-//! Samples and probes every node, and acts as the operator, from a host that network partitions do not
-//! affect.
+//! The observer, which polls every node's status and sessions for the invariant checks. It also acts as the
+//! operator who commits membership changes. Network partitions do not affect its host.
 
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
@@ -17,17 +17,20 @@ use super::node::SimNode;
 use crate::plan::SessionId;
 use crate::record::{NodeSample, NodeState, ObservedState, RunEvent};
 
-/// The name of the observer's host.
+/// The name of the simulated host that monitors all nodes.
 pub(super) const OBSERVER_HOST: &str = "observer";
-/// The interval between polls of a ready node during the chaos phase.
+/// The interval between status polls of a ready node while faults are being injected.
 const SLOW_POLL_INTERVAL: Duration = Duration::from_millis(2_000);
-/// The interval between polls while the run is waiting for something to change.
+/// The interval between status polls outside fault injection, or while a node is not ready. The operator task
+/// checks for queued membership changes at the same interval.
 const FAST_POLL_INTERVAL: Duration = Duration::from_millis(300);
 
-/// How long a probe may keep trying further IDs of a session, in microseconds.
+/// The time limit for reading one session's state from a node, in microseconds. The read may have to try
+/// several IDs, because rotations replace a session's ID.
 const PROBE_TIMEOUT_US: u64 = 1_000_000;
 
-/// Spawns the operator task, and a monitoring task for each node received from `nodes`.
+/// Spawns the task that commits membership changes, and a monitoring task for each node received from
+/// `nodes`.
 #[allow(clippy::disallowed_methods, reason = "tasks of a simulated host")]
 pub(super) async fn run_observer(
     blackboard: Arc<Blackboard>,
@@ -66,7 +69,8 @@ async fn monitor_node(blackboard: Arc<Blackboard>, node: Arc<SimNode>, direct_cl
     }
 }
 
-/// Reads a node's status and member list, updates its readiness, and records a sample.
+/// Fetches a node's status and member list, updates whether the node is ready, and records the status in the
+/// run's history.
 async fn poll_status(blackboard: &Blackboard, node: &SimNode, direct_client: &DirectClient) {
     let start_number = node.start_count();
     let status = direct_client.get_status().await;
@@ -134,7 +138,7 @@ fn build_sample(
     }
 }
 
-/// Probes one session, chosen round-robin.
+/// Reads one session from `node`, and records its state. `round` selects the session, round-robin.
 async fn probe_next_session(
     blackboard: &Blackboard,
     node: &SimNode,
@@ -148,8 +152,8 @@ async fn probe_next_session(
     }
 }
 
-/// Probes all sessions, or only those that could not be read from `node` last time. Returns the sessions that
-/// still could not be read.
+/// Reads sessions from `node` for the final comparison of replicas, and returns those that could not be read.
+/// The first call reads all sessions, and later calls retry only the failed reads.
 async fn probe_unread_sessions(
     blackboard: &Blackboard,
     node: &SimNode,
@@ -227,15 +231,15 @@ async fn read_session_state(
     Some(fallback)
 }
 
-/// Returns whether another ID of the same session could give a different result.
+/// Returns whether reading the session with another of its IDs could give a result other than `observed`.
 fn depends_on_presented_id(observed: &ObservedState) -> bool {
     matches!(observed, ObservedState::Absent | ObservedState::Rotated)
 }
 
 type NodeWithClient = (Arc<SimNode>, Arc<DirectClient>);
 
-/// Commits the queued membership changes one at a time, by trying each running node until one accepts the
-/// proposal.
+/// Commits the queued membership changes one at a time. Proposes each change to one running node after
+/// another, until a node accepts the proposal.
 async fn run_operator(blackboard: Arc<Blackboard>, mut nodes: mpsc::UnboundedReceiver<NodeWithClient>) {
     let mut known_nodes: Vec<NodeWithClient> = Vec::new();
     loop {

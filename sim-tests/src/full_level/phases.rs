@@ -11,17 +11,18 @@ use crate::run::RunError;
 
 /// How long the initial nodes may take to join, and the clients to connect.
 const STARTUP_TIMEOUT_MS: u64 = 120_000;
-/// How long to wait for in-flight requests after the chaos phase.
+/// How long clients may take to finish their in-flight requests after all faults have ended.
 const CLIENT_FINISH_TIMEOUT_MS: u64 = 90_000;
-/// How long restarts and membership changes may take after the chaos phase.
+/// How long the cluster may take, once fault injection stops, to finish all restarts and membership changes.
 const HEAL_TIMEOUT_MS: u64 = 120_000;
 const LIVENESS_PHASE_TIMEOUT_MS: u64 = 60_000;
 const COMPARISON_TIMEOUT_MS: u64 = 60_000;
-/// How long the change feed may take to deliver its remaining events. This allows for the client library's
-/// retry after two seconds.
+/// How long the run continues at its end, so that the change feed can deliver its remaining events. It
+/// exceeds the client library's retry delay of two seconds.
 const FEED_DRAIN_MS: u64 = 4_000;
 
-/// Runs all phases, and stops early at the first invariant violation.
+/// Runs the startup, chaos, heal, liveness and comparison phases in order. Stops at the first invariant
+/// violation.
 pub(super) fn run(world: &mut World) -> Result<(), RunError> {
     // Each region has one additional client, for the liveness phase.
     let expected_clients = usize::from(world.plan.shape.clients) + world.plan.shape.regions.len();
@@ -67,8 +68,8 @@ fn run_chaos_and_heal(world: &mut World) -> Result<(), RunError> {
     Ok(())
 }
 
-/// Waits for the clients to finish and the replicas to converge, and then runs the liveness and comparison
-/// phases.
+/// Checks that the cluster has recovered from the faults. The clients must finish, the replicas must
+/// converge, new requests must succeed, and every session must be readable on each of its replicas.
 fn verify_recovery(world: &mut World) -> Result<(), RunError> {
     let clients = usize::from(world.plan.shape.clients);
     step_until(world, CLIENT_FINISH_TIMEOUT_MS, |world| {
@@ -153,10 +154,10 @@ fn are_all_members_ready(world: &World) -> bool {
     world.members().iter().all(|node| node.state() == NodeState::Up)
 }
 
-/// Returns whether all members have reported equal partition digests after `since_us`.
+/// Returns whether all members are ready and have reported identical partition digests since `since_us`.
 ///
-/// With `require_records`, at least one member must also store a record. Omit it when all sessions may have
-/// expired.
+/// If `require_records` is true, at least one member must also store a record. Pass `false` if all sessions
+/// may have expired.
 fn has_converged(world: &World, since_us: u64, require_records: bool) -> bool {
     let members = world.members();
     let state = world.blackboard.state.lock();
@@ -171,14 +172,15 @@ fn has_converged(world: &World, since_us: u64, require_records: bool) -> bool {
         && (!require_records || reports.iter().any(|report| report.records > 0))
 }
 
-/// Returns whether the comparison phase has read all sessions on every member.
+/// Returns whether the final comparison of replicas has read every session on every member.
 fn are_all_members_compared(world: &World) -> bool {
     let members = world.members();
     let state = world.blackboard.state.lock();
     members.iter().all(|node| state.is_comparison_complete(node.id))
 }
 
-/// Returns whether any member is deferring writes whose timestamps are ahead of its clock.
+/// Returns whether any member is holding back replicated writes because their timestamps are too far ahead of
+/// its clock.
 fn has_deferred_writes(world: &World) -> bool {
     let members = world.members();
     let state = world.blackboard.state.lock();

@@ -23,14 +23,15 @@ use crate::plan::{LatencyRange, NodeId, Plan};
 use crate::record::{DiskLoss, NodeState, RunEvent, SharedRecorder};
 use crate::run::RunError;
 
-/// The length of one simulation step. A message arrives at the first tick after its latency has elapsed.
+/// The simulated time that passes in one simulation step. A message arrives in the first step after its
+/// latency has elapsed.
 const TICK: Duration = Duration::from_millis(5);
 /// How long the simulated process supervisor waits before it restarts a node that exited.
 const SUPERVISOR_RESTART_DELAY_US: u64 = 2_000_000;
 /// The maximum number of TCP segments in flight on one connection.
 const SEGMENTS_MAX: usize = 4_096;
 
-/// Which cluster key a node is configured with.
+/// Whether a node is configured with this cluster's secret key, or with the key of a different cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ClusterKeyChoice {
     /// The key of this cluster.
@@ -39,18 +40,20 @@ pub(super) enum ClusterKeyChoice {
     Foreign,
 }
 
-/// A full-level simulation: the turmoil instance, its hosts and their shared state.
+/// A simulation of whole nodes and clients: the `turmoil` network simulator, its hosts and their shared
+/// state.
 pub(super) struct World {
     pub(super) plan: Arc<Plan>,
     pub(super) recorder: SharedRecorder,
     pub(super) fault_layer: NetworkFaultLayer,
     pub(super) blackboard: Arc<Blackboard>,
     nodes: Arc<Mutex<Vec<Arc<SimNode>>>>,
-    /// The name and region of each host, indexed by `HostId`. The observer has no region.
+    /// The name and region index of each host, indexed by `HostId`. The observer's host, which monitors all
+    /// nodes, has no region.
     hosts: Vec<(String, Option<usize>)>,
-    /// The nodes that a fault has claimed for exclusive use, so that other faults skip them.
+    /// The nodes that an active fault has reserved for its exclusive use. Other faults skip these nodes.
     pub(super) claimed_nodes: BTreeSet<NodeId>,
-    /// The links on which turmoil currently drops all messages.
+    /// The links between hosts on which the network simulator currently drops all messages.
     partitioned_links: BTreeSet<DirectedLink>,
     observer_sender: mpsc::UnboundedSender<Arc<SimNode>>,
     ca: ClusterCa,
@@ -58,7 +61,8 @@ pub(super) struct World {
 }
 
 impl World {
-    /// Creates the observer, and the nodes and client hosts that the plan describes.
+    /// Creates the simulated hosts for `plan`: one per node, one per region for its clients, and one that
+    /// monitors all nodes.
     pub(super) fn new(plan: Arc<Plan>, recorder: SharedRecorder) -> Result<Self, RunError> {
         let ca = ClusterCa::new().map_err(|error| RunError(error.to_string()))?;
         let sim = turmoil::Builder::new()
@@ -99,7 +103,7 @@ impl World {
         Ok(world)
     }
 
-    /// Advances the simulation by one tick, and cleans up after nodes whose process has exited.
+    /// Advances simulated time by `STEP_DURATION`, and cleans up after nodes whose process has exited.
     pub(super) fn step(&mut self) -> Result<(), RunError> {
         self.sync_partitions();
         self.sim.step().map_err(|error| RunError(format!("a simulated host failed: {error}")))?;
@@ -143,12 +147,12 @@ impl World {
         self.plan.shape.regions.get(region).map_or_else(String::new, |region| region.name.clone())
     }
 
-    /// Returns the nodes that should be members, which excludes removed nodes.
+    /// Returns all nodes except those that were removed from the cluster.
     pub(super) fn members(&self) -> Vec<Arc<SimNode>> {
         self.nodes().into_iter().filter(|node| node.state() != NodeState::Removed).collect()
     }
 
-    /// Returns every host except the observer, with its region.
+    /// Returns the ID and region index of every host that runs a node or clients.
     pub(super) fn hosts_with_regions(&self) -> Vec<(HostId, usize)> {
         let hosts = (0..).zip(&self.hosts);
         hosts.filter_map(|(number, (_, region))| Some((HostId(number), (*region)?))).collect()
@@ -235,8 +239,8 @@ impl World {
         self.sim.bounce(node.name.as_str());
     }
 
-    /// Restarts the nodes that exited with an error, as a process supervisor would. Nodes claimed by a fault
-    /// are skipped.
+    /// Restarts the nodes that exited with an error, as a process supervisor would. Skips the nodes that an
+    /// active fault has reserved.
     pub(super) fn restart_failed_nodes(&mut self) {
         let has_delay_elapsed = |node: &SimNode| {
             self.now_us() > node.exited_at_us.load(Ordering::Relaxed) + SUPERVISOR_RESTART_DELAY_US
@@ -262,9 +266,9 @@ impl World {
 
     /// Stops a node's tasks and resets its connections, as the OS does when a process exits.
     ///
-    /// tokio drops tasks in an order that depends on how many tasks this process has spawned before. To keep
-    /// runs deterministic, nothing that the tasks send while being dropped may be delivered. So the
-    /// connections are reset first, in a fixed order.
+    /// The connections are reset first, in a fixed order, so that nothing that a task sends while being
+    /// dropped is delivered. Such messages would make runs nondeterministic, because tokio drops tasks in an
+    /// order that depends on how many tasks the simulator has spawned before.
     fn kill_process(&mut self, node: &SimNode) {
         for host in self.all_hosts() {
             self.fault_layer.reset_connections(node.host, host);
@@ -272,7 +276,8 @@ impl World {
         self.crash_silently(node);
     }
 
-    /// Stops a node's tasks while the node is partitioned from all hosts, so that its peers notice nothing.
+    /// Stops a node's tasks without its peers noticing. To do so, briefly partitions the node from all other
+    /// hosts.
     fn crash_silently(&mut self, node: &SimNode) {
         let others: Vec<String> =
             self.hosts.iter().filter(|(name, _)| *name != node.name).map(|(name, _)| name.clone()).collect();
@@ -345,8 +350,8 @@ impl World {
         self.join_network(name, Some(region));
     }
 
-    /// Registers a host that turmoil already knows with the fault layer, and sets its latency to all other
-    /// hosts.
+    /// Registers a new host with the `NetworkFaultLayer`, and sets its latency to all other hosts. The host
+    /// must already have been added to the network simulator.
     fn join_network(&mut self, name: String, region: Option<usize>) {
         let id = self.fault_layer.add_host(self.sim.lookup(name.as_str()));
         self.hosts.push((name, region));
@@ -368,7 +373,8 @@ impl World {
         self.hosts.get(usize::from(host.0)).map(|(name, _)| name.as_str())
     }
 
-    /// Updates turmoil's network partitions to match the links that the fault layer wants dropped.
+    /// Creates and heals network partitions in the network simulator, so that it drops messages on exactly
+    /// the links that the active faults require.
     fn sync_partitions(&mut self) {
         let wanted = self.fault_layer.dropping_links();
         if wanted == self.partitioned_links {

@@ -1,9 +1,9 @@
 //! Replaces the operating system's randomness and time on a simulation's thread.
 //!
-//! Some libraries bypass the injected environment and query the OS directly. Examples are hash map seeds, TLS
-//! handshake keys, openraft's random number generator and the time used to validate certificates. On a thread
-//! that has called [`activate`], these values come from a seed and from simulated time. Other threads are
-//! unaffected.
+//! Some libraries bypass the simulated clock and random number generator, and query the OS directly. Examples
+//! are hash map seeds, TLS handshake keys, openraft's random number generator and the time used to validate
+//! certificates. On a thread that has called [`intercept_time_and_randomness`], these values come from a seed
+//! and from simulated time. Other threads are unaffected.
 
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
 mod symbols;
@@ -19,7 +19,8 @@ thread_local! {
     static NOW_US: Cell<u64> = const { Cell::new(0) };
 }
 
-/// Makes this thread draw its randomness from `seed`, and resets its time to the start of the simulation.
+/// Starts intercepting libc's randomness and time on this thread. Random bytes then derive from `seed`, and
+/// the clock is reset to the start of the simulation.
 ///
 /// # Errors
 /// Returns an error if libc's functions cannot be intercepted on this platform, because runs would not be
@@ -37,7 +38,8 @@ pub(crate) fn activate(seed: u64) -> Result<(), String> {
     Ok(())
 }
 
-/// Sets this thread's time, in microseconds since the start of the simulation.
+/// Sets the simulated time that libc's clock returns on this thread, in microseconds since the start of the
+/// simulation.
 pub(crate) fn set_now_us(now_us: u64) {
     NOW_US.set(now_us);
 }
@@ -62,7 +64,8 @@ fn unix_time_us() -> u64 {
     START_UNIX_MS * 1_000 + NOW_US.get()
 }
 
-/// Returns the next value of a SplitMix64 generator. That algorithm works with any seed and needs no setup.
+/// Returns this thread's next seeded random number. It uses SplitMix64, because that algorithm works with any
+/// seed and needs no setup.
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
 fn next_u64() -> u64 {
     let state = GENERATOR.get().wrapping_add(0x9e37_79b9_7f4a_7c15);

@@ -18,7 +18,8 @@ static LIBC_CLOCK_GETTIME: AtomicUsize = AtomicUsize::new(0);
 static LIBC_GETRANDOM: AtomicUsize = AtomicUsize::new(0);
 static LIBC_SYSCALL: AtomicUsize = AtomicUsize::new(0);
 
-/// Returns the address of libc's own definition of a symbol, and caches it in `cache`.
+/// Returns the address of the libc function `name`, bypassing this binary's override of it. Caches the
+/// address in `cache`.
 fn resolve_libc_symbol(cache: &AtomicUsize, name: &CStr) -> usize {
     match cache.load(Ordering::Relaxed) {
         0 => {
@@ -58,7 +59,8 @@ unsafe extern "C" fn getrandom(buffer: *mut c_void, length: usize, flags: c_uint
     }
 }
 
-/// Overrides `getentropy(3)`. It fills the whole buffer or returns an error.
+/// Overrides `getentropy(3)` to return seeded bytes inside a simulation. Returns 0 if it filled the whole
+/// buffer, and -1 otherwise.
 #[unsafe(no_mangle)]
 unsafe extern "C" fn getentropy(buffer: *mut c_void, length: usize) -> c_int {
     // SAFETY: The caller provides `length` writable bytes at `buffer`.
@@ -66,7 +68,8 @@ unsafe extern "C" fn getentropy(buffer: *mut c_void, length: usize) -> c_int {
     if usize::try_from(filled) == Ok(length) { 0 } else { -1 }
 }
 
-/// Overrides `syscall(2)`, which older versions of the `getrandom` crate use to request random bytes.
+/// Overrides `syscall(2)` so that the `getrandom` system call returns seeded bytes inside a simulation. Older
+/// versions of the `getrandom` crate request random bytes this way.
 #[unsafe(no_mangle)]
 unsafe extern "C" fn syscall(
     number: c_long,

@@ -7,13 +7,14 @@ use crate::oracle::Oracle;
 use crate::plan::{Level, NodeId, SessionId};
 use crate::record::{LOST_RECORD_HASH, NodeSample, NodeState, ObservedState, Phase, RunEvent};
 
-/// Checks that all replicas of a partition end with equal digests and session states, and that they are not
-/// all empty.
+/// Checks that all replicas of a partition have equal digests and session states at the end of the run, and
+/// that they are not all empty.
 ///
-/// A record that may be deleted or lapse at any moment is allowed to exist on only some replicas.
+/// Replicas may differ in the records of expired sessions, because each node deletes those independently.
 #[derive(Default)]
 pub(crate) struct Convergence {
-    /// The latest sample of each node in the comparison phase, with its time in microseconds.
+    /// The latest status snapshot of each node during the final comparison of replicas, with its time in
+    /// microseconds.
     samples: BTreeMap<NodeId, (u64, NodeSample)>,
 }
 
@@ -106,8 +107,8 @@ impl Convergence {
         Ok(())
     }
 
-    /// Fails if no node stores any record although some session must exist. Empty replicas would match
-    /// trivially.
+    /// Fails if no node stores any record although some session must exist. Without this check, empty
+    /// replicas would pass as converged.
     fn check_not_all_empty(&self, oracle: &Oracle, at_us: u64) -> Result<(), String> {
         if self.samples.values().any(|(_, sample)| sample.records > 0) {
             return Ok(());
@@ -139,11 +140,11 @@ fn may_be_removed(oracle: &Oracle, session: SessionId, at_us: u64) -> bool {
     oracle.absolute_deadline_us_min(session).is_none_or(|deadline_us| at_us >= deadline_us + margin_us)
 }
 
-/// Returns whether the session may lapse while replicas are being compared, because its idle timeout may have
-/// expired.
+/// Returns whether the session's idle timeout may have expired, so that nodes may drop its content while the
+/// replicas are being compared.
 ///
-/// This happens only at the full level, which samples nodes one at a time. There, I17 checks that all
-/// replicas were equal at some point.
+/// This is possible only in full-level simulations, which inspect the nodes one at a time. There, invariant
+/// I17 checks that all replicas were equal at some point.
 fn may_lapse(oracle: &Oracle, session: SessionId, at_us: u64) -> bool {
     oracle.plan().level == Level::Full
         && oracle.idle_deadline_us_min(session).is_none_or(|deadline_us| at_us >= deadline_us)

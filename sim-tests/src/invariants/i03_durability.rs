@@ -5,10 +5,11 @@ use crate::oracle::{Oracle, RequestId, RequestStatus, SessionObservation, Tracke
 use crate::plan::{Action, NodeId, TokenChoice};
 use crate::record::{IdVersion, ObservedState, Phase, RunEvent};
 
-/// Checks that a node returns the writes that it acknowledged, unless a fault may have destroyed them.
+/// Checks that a node's reads reflect the writes that it acknowledged, unless a fault may have destroyed
+/// those writes.
 ///
 /// At the end of the run, every replica must have every durable write. Each returned value must have been
-/// written by some request. I5 and I6 check revocations.
+/// written by some request. Revocations are left to invariants I5 and I6.
 pub(crate) struct Durability;
 
 impl Invariant for Durability {
@@ -69,8 +70,8 @@ impl Invariant for Durability {
     }
 }
 
-/// Checks that an observation reflects the writes, other than revocations, that the node itself applied
-/// before `from_us`.
+/// Checks that an observed session state reflects the writes that `node` itself applied before `from_us`.
+/// Revocations are not checked.
 fn check_local_writes(
     observation: SessionObservation<'_>,
     node: NodeId,

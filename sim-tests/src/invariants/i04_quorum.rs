@@ -5,7 +5,8 @@ use crate::oracle::{Oracle, RequestStatus, SessionObservation};
 use crate::plan::TokenChoice;
 use crate::record::{ObservedState, RunEvent};
 
-/// Checks that a quorum read sees all earlier quorum writes, even if the layout changed in between.
+/// Checks that a quorum read sees all earlier quorum writes, even if partitions moved between nodes in the
+/// meantime.
 ///
 /// A `LocalQuorum` write must be visible to quorum reads in its region, and an `EachQuorum` write to quorum
 /// reads in every region. A write is exempt once a replica in the region may have lost it to a power or disk

@@ -8,10 +8,10 @@ use crate::plan::{Action, NodeId, SessionId};
 use crate::record::{ObservedState, RequestResult, RunEvent};
 
 /// Checks that a node neither serves nor modifies a session after it has acknowledged or reported the
-/// session's revocation. This also applies after a stale write or a restart.
+/// session's revocation. Neither a delayed write nor a restart may bring the session back.
 ///
 /// A node may forget a revocation only if it lost its disk, or lost power before the revocation was on disk.
-/// I6 checks the final state in that case.
+/// Invariant I6 checks the final state in that case.
 #[derive(Default)]
 pub(crate) struct RevocationPermanence {
     revocations: BTreeMap<(NodeId, SessionId), Vec<AppliedRevocation>>,
@@ -21,7 +21,7 @@ pub(crate) struct RevocationPermanence {
 #[derive(Clone, Copy)]
 struct AppliedRevocation {
     persistence: Persistence,
-    /// The start and end time of the request or probe that provided the evidence, in microseconds.
+    /// The start and end time of the request or read that showed the revocation on the node, in microseconds.
     span_us: (u64, u64),
 }
 

@@ -5,10 +5,10 @@ use crate::oracle::{Oracle, TrackedRequest};
 use crate::plan::{Action, SessionId};
 use crate::record::{ObservedState, RunEvent};
 
-/// Checks that no replica ends the run with a live session whose revocation was acknowledged and durable.
-/// This includes replicas that had a long outage.
+/// Checks that a session is not live on any replica at the end of the run, if its revocation was acknowledged
+/// and durable. This includes replicas that had a long outage.
 ///
-/// Each replica must also keep the tombstone until the session's absolute deadline.
+/// Each replica must also keep the session's tombstone until the session's absolute deadline.
 pub(crate) struct NoResurrection;
 
 impl Invariant for NoResurrection {

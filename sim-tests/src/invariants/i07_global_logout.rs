@@ -1,16 +1,17 @@
-//! I7: a global logout ends every session of the principal whose login had not seen the logout. A namespace
-//! logout ends every existing session.
+//! I7: a global logout ends all sessions of a principal, except those whose login happened on a node that had
+//! already applied the logout. A namespace logout ends every existing session.
 
 use super::Invariant;
 use crate::oracle::{Oracle, TrackedRequest};
 use crate::plan::{NodeId, SessionId};
 use crate::record::{ObservedState, RequestResult, RunEvent};
 
-/// Checks that global and namespace logouts end all sessions that preceded them.
+/// Checks that a global logout (of one principal) or a namespace logout ends every affected session that
+/// existed before it.
 ///
-/// The node that acknowledged a logout must not report such a session as live, unless it may have lost the
-/// logout. If the logout is durable, no replica may do so at the end of the run. This includes sessions that
-/// the acknowledging node had never seen.
+/// The node that acknowledged the logout must not report such a session as live, unless it may have lost the
+/// logout. If the logout is durable, no replica may report the session as live at the end of the run. This
+/// includes sessions that the acknowledging node had never seen.
 pub(crate) struct GlobalLogout;
 
 impl Invariant for GlobalLogout {
@@ -52,8 +53,8 @@ impl Invariant for GlobalLogout {
     }
 }
 
-/// Fails if a node reports a session as live although a logout ended it. `must_apply` selects the logouts
-/// that the node must have.
+/// Fails if `node` reports a session as live although a global or namespace logout ended it. `must_apply`
+/// returns whether the node is required to know of a given logout.
 fn check_not_logged_out(
     session: SessionId,
     node: NodeId,

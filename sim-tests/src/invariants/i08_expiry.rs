@@ -5,19 +5,20 @@ use crate::oracle::{Oracle, TrackedRequest};
 use crate::plan::{Action, NodeId};
 use crate::record::{ObservedState, RequestResult, RunEvent, START_UNIX_MS};
 
-/// How long a node on a healthy network may take to detect that its clock is wrong. It allows for a few
-/// heartbeats, and applies again after each start.
+/// How long a node on a healthy network may take to detect that its clock is wrong. This allows for a few
+/// heartbeats from its peers. The period starts over when the node restarts.
 const CLOCK_DETECTION_US: u64 = 5_000_000;
 
-/// A node must detect a clock error that exceeds this multiple of the permitted offset. Smaller errors can go
-/// unnoticed, because the median of all clocks is itself inexact and round trips add uncertainty.
+/// A node must detect a clock error that exceeds this multiple of `clock_offset_ms_max`. Smaller errors can
+/// go unnoticed, because a node compares its clock with the median of all clocks, which it can measure only
+/// roughly.
 const DETECTABLE_OFFSET_FACTOR: u64 = 3;
 
-/// Checks that nodes enforce session deadlines, and stop serving when their clock is wrong.
+/// Checks that nodes do not serve expired sessions, and that they stop serving when their clock is wrong.
 ///
-/// A healthy clock is off by at most half of the permitted offset. A node that reports a session as live a
-/// full offset after its deadline has therefore ignored its clock. A node whose clock jumped far must reject
-/// requests once it has had time to detect the jump.
+/// A healthy clock is off by at most half of `clock_offset_ms_max`. So it is a violation to report a session
+/// as live more than `clock_offset_ms_max` after its deadline. A node whose clock made a large jump must
+/// reject requests once it has had time to detect the jump.
 pub(crate) struct Expiry;
 
 impl Invariant for Expiry {
@@ -52,8 +53,8 @@ impl Invariant for Expiry {
     }
 }
 
-/// Fails if a node with a healthy clock reports a session as live after the deadline that the node itself
-/// reports.
+/// Fails if a node with a healthy clock reports a session as live although the expiry time in the same
+/// response has passed.
 fn check_reported_deadline(
     node: NodeId,
     observed: &ObservedState,

@@ -1,4 +1,5 @@
-//! I9: the absolute deadline never moves later, and the idle deadline never passes it.
+//! I9: a session's absolute deadline never moves later, and its idle deadline is never later than its
+//! absolute deadline.
 
 use std::collections::BTreeMap;
 
@@ -7,11 +8,11 @@ use crate::oracle::Oracle;
 use crate::plan::{NodeId, SessionId};
 use crate::record::{DiskLoss, ObservedContent, ObservedState, RequestResult, RunEvent, START_UNIX_MS};
 
-/// Checks that a session's absolute deadline never increases on any one node, and that the session never
-/// outlives it.
+/// Checks that a session's absolute deadline never increases on any one node, and that the session's expiry
+/// time never exceeds that deadline.
 ///
-/// The deadline may decrease, because two creates of the same ID merge to the earlier deadline. It must also
-/// be within the absolute timeout of a create request.
+/// The deadline may decrease, because two creates of the same ID merge to the earlier deadline. The deadline
+/// must be no later than the time of a create request plus the absolute timeout.
 #[derive(Default)]
 pub(crate) struct Deadlines {
     reported: BTreeMap<(NodeId, SessionId), ReportedDeadline>,
@@ -20,7 +21,8 @@ pub(crate) struct Deadlines {
 /// The absolute deadline that a node last reported for a session.
 struct ReportedDeadline {
     deadline_ms: u64,
-    /// Whether the node has since lost unsynced writes, which may include the create that set this deadline.
+    /// Whether the node has lost unsynced writes since it reported this deadline. Those writes may include
+    /// the create request that set the deadline.
     may_be_lost: bool,
 }
 

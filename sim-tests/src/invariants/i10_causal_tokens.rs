@@ -1,15 +1,15 @@
-//! I10: a request with a causal token sees the token's writes, or fails with `NOT_YET`.
+//! I10: a request with a causal token sees all writes that the token covers, or fails with `NOT_YET`.
 
 use super::Invariant;
 use crate::oracle::{Oracle, SessionObservation};
 use crate::plan::TokenChoice;
 use crate::record::{ObservedState, RunEvent};
 
-/// Checks that a request with a causal token sees the token's writes on any node in any region, even after
-/// crashes.
+/// Checks that a request with a causal token sees all writes that the token covers, on any node and even
+/// after crashes.
 ///
-/// A token covers the client's acknowledged writes, the values that it has read, and all earlier writes of
-/// the node that issued the token.
+/// A token covers the client's acknowledged writes, the values that the client has read, and all earlier
+/// writes of the node that issued the token.
 pub(crate) struct CausalTokens;
 
 impl Invariant for CausalTokens {

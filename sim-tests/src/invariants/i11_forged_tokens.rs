@@ -1,12 +1,12 @@
-//! I11: a forged causal token only makes its request fail with `NOT_YET`.
+//! I11: a request with a forged causal token fails with `NOT_YET`, and the token has no other effect.
 
 use super::Invariant;
 use crate::oracle::Oracle;
 use crate::plan::TokenChoice;
 use crate::record::{Rejection, RequestResult, RunEvent};
 
-/// Checks that no request with a forged token is served. The other invariants check that such a token does
-/// not affect other requests.
+/// Checks that no request with a forged causal token is served. The other invariants check that such a token
+/// does not affect other requests.
 pub(crate) struct ForgedTokens;
 
 impl Invariant for ForgedTokens {

@@ -7,14 +7,14 @@ use crate::oracle::{IdObservation, Oracle, RequestId, RequestStatus, TrackedRequ
 use crate::plan::{Action, NodeId, SessionId};
 use crate::record::{IdVersion, ObservedContent, ObservedState, Rejection, RunEvent};
 
-/// Checks which session IDs nodes accept after rotations.
+/// Checks which IDs nodes accept after a rotation has replaced a session's ID.
 ///
 /// - A node that applied a rotation, or received a causal token that covers it, rejects the earlier IDs once
 ///   their grace period has ended.
 /// - Among concurrent rotations, one without a grace period wins over one with a grace period.
 /// - An ID is never rejected as rotated unless a rotation may have replaced it.
-/// - At the end of the run, no replica's current ID is one that a durable rotation replaced. I1 checks that
-///   all replicas have the same ID.
+/// - At the end of the run, no replica still uses an ID that a durable rotation replaced. Invariant I1 checks
+///   that all replicas have the same ID.
 pub(crate) struct Rotation;
 
 impl Invariant for Rotation {
@@ -49,7 +49,7 @@ impl Invariant for Rotation {
     }
 }
 
-/// Checks that a node was allowed to accept or reject the session ID that a request presented.
+/// Checks that a node was right to accept or reject the session ID that `request` sent.
 fn check_response(request: &TrackedRequest, at_us: u64, oracle: &Oracle) -> Result<(), String> {
     let session = request.planned.session;
     let observation = IdObservation { session, id: request.presented_id, span_us: (request.sent_us, at_us) };
@@ -79,8 +79,8 @@ fn check_response(request: &TrackedRequest, at_us: u64, oracle: &Oracle) -> Resu
     }
 }
 
-/// Returns the writes that the responding node must have: its own earlier writes, and those that the
-/// request's token covers.
+/// Returns the writes that `node` must have when it serves `request`: the node's own earlier writes, and
+/// those that the request's causal token covers.
 fn required_writes(
     request: &TrackedRequest,
     node: NodeId,
@@ -92,8 +92,8 @@ fn required_writes(
     writes
 }
 
-/// Returns whether a revocation may have found the session already revoked. A revoked session keeps no IDs,
-/// so the presented ID cannot be checked.
+/// Returns whether `request` is a revocation of a session that another request may already have revoked. Such
+/// a request succeeds with any of the session's IDs, because a revoked session no longer stores its IDs.
 fn may_be_redundant_revocation(request: &TrackedRequest, oracle: &Oracle) -> bool {
     let is_revoke = |request: &TrackedRequest| request.planned.action == Action::Revoke;
     is_revoke(request)
@@ -102,7 +102,8 @@ fn may_be_redundant_revocation(request: &TrackedRequest, oracle: &Oracle) -> boo
             .any(|other| is_revoke(other) && other.id.0 != request.id.0)
 }
 
-/// Checks the current ID that a node reports for a session, if the content includes one.
+/// Checks that the ID in `content` may be the session's current ID on `node`. Does nothing if `content` has
+/// no ID.
 fn check_reported_id(
     node: NodeId,
     session: SessionId,

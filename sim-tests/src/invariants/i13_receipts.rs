@@ -1,4 +1,4 @@
-//! I13: a receipt never reports a revocation as applied before it has been.
+//! I13: a receipt, which lists the regions that have applied a revocation, never lists a region too early.
 
 use std::collections::BTreeMap;
 
@@ -7,20 +7,20 @@ use crate::oracle::{Oracle, Persistence};
 use crate::plan::{NodeId, SessionId};
 use crate::record::{ObservedState, RequestResult, RunEvent};
 
-/// The maximum time to detect that a peer has failed: three seconds of silence, plus a margin for a slow
-/// link.
+/// The maximum time that a node takes to detect that a peer has failed: three seconds without a message, plus
+/// a margin for a slow link.
 const FAILURE_DETECTION_US_MAX: u64 = 5_000_000;
 
-/// Checks that a replica never reports a session as live after a receipt has counted it as having applied the
-/// revocation.
+/// Checks revocation receipts, in which a node reports the replicas that have applied a revocation. Such a
+/// replica must never report the session as live afterward.
 ///
-/// A replica is exempt if it may have lost the revocation to a power or disk failure since it confirmed it.
-/// That confirmation may be slightly older than the receipt.
+/// A replica is exempt if a power or disk failure may have destroyed the revocation after the replica
+/// confirmed it. The confirmation may be slightly older than the receipt.
 #[derive(Default)]
 pub(crate) struct Receipts {
-    /// For each replica and session: the time in microseconds of the first receipt that counted the replica,
-    /// and the node that issued it. A later receipt replaces the entry if the replica may have lost the
-    /// revocation.
+    /// For each replica and session, the first report (receipt) that the replica had applied the revocation:
+    /// its time in microseconds, and the reporting node. A later report replaces the entry if the replica may
+    /// have lost the revocation.
     first_receipts: BTreeMap<(NodeId, SessionId), (u64, NodeId)>,
 }
 
@@ -77,8 +77,8 @@ impl Receipts {
     }
 }
 
-/// Returns whether a replica that a receipt counted at `counted_us` must still have the revocation at
-/// `until_us`.
+/// Returns whether `node` must still have a revocation at `until_us`, given that it was reported to have
+/// applied the revocation at `counted_us`.
 fn retains_revocation(node: NodeId, counted_us: u64, until_us: u64, oracle: &Oracle) -> bool {
     // The replica may have failed shortly before the receipt, without the issuing node having detected it
     // yet.

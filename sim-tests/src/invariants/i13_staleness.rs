@@ -1,4 +1,5 @@
-//! I13: a node never underestimates its revocation lag.
+//! I13: a node never underestimates its revocation lag, which is how far it may be behind on another region's
+//! logouts.
 
 use std::collections::BTreeMap;
 
@@ -7,11 +8,11 @@ use crate::oracle::{Oracle, Persistence, TrackedRequest};
 use crate::plan::{Action, NodeId, SessionId};
 use crate::record::{RegionFreshness, RunEvent};
 
-/// Checks a node's claim to have all writes that a region's replicas had at some time.
+/// Checks that a node is as up to date with each region as it claims to be.
 ///
-/// The node must not report a session as live if one of those replicas had revoked it by then, unless that
-/// replica may have lost the revocation since. Only a session's first revocation is checked, because a later
-/// one may be a no-op that writes nothing.
+/// The node claims to have all writes that a region's replicas had at some time. It must then not report a
+/// session as live if one of those replicas had revoked it by that time, unless that replica may have lost
+/// the revocation since. Only a session's first revocation is checked, because a later one may write nothing.
 #[derive(Default)]
 pub(crate) struct RevocationLag {
     /// For each session: the node that revoked it first, and the time of the response in microseconds.

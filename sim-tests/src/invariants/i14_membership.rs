@@ -1,4 +1,4 @@
-//! I14: all nodes agree on the membership of each epoch.
+//! I14: all nodes agree on the content of each version (epoch) of the cluster membership.
 
 use std::collections::BTreeMap;
 
@@ -7,11 +7,12 @@ use crate::oracle::Oracle;
 use crate::plan::NodeId;
 use crate::record::{NodeState, RunEvent};
 
-/// Checks that all nodes have the same membership for a given epoch, and that a running node's epoch never
-/// decreases.
+/// Checks that all nodes with the same membership version (epoch) have the same membership, and that a
+/// running node's version never decreases.
 #[derive(Default)]
 pub(crate) struct MembershipAgreement {
-    /// For each epoch: the first node that reported it, and that node's membership hash.
+    /// For each membership version (epoch): the first node that reported the version, and that node's hash of
+    /// the membership.
     hash_by_epoch: BTreeMap<u64, (NodeId, u64)>,
     epoch_by_node: BTreeMap<NodeId, u64>,
 }

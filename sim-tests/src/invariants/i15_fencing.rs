@@ -1,4 +1,4 @@
-//! I15: a removed node serves nothing, and the cluster rejects a cloned or wiped node.
+//! I15: a removed node serves no requests, and the cluster rejects a node whose disk was cloned or wiped.
 
 use super::Invariant;
 use crate::oracle::Oracle;
@@ -8,8 +8,9 @@ use crate::record::{RequestResult, RunEvent};
 /// How long a node on a healthy network may take to learn that it was removed.
 const REMOVAL_NOTICE_US: u64 = 5_000_000;
 
-/// Checks that a removed node stops serving requests. The simulation monitors cloned and wiped nodes itself,
-/// and reports a failure as a `FencingFailed` event.
+/// Checks that a node stops serving requests after its removal from the cluster. Also fails on a
+/// `FencingFailed` event, which the simulator records if the cluster admits a node with a cloned or wiped
+/// disk.
 pub(crate) struct Fencing;
 
 impl Invariant for Fencing {

@@ -7,8 +7,8 @@ use crate::oracle::Oracle;
 use crate::plan::{Level, NodeId, SessionId};
 use crate::record::{NodeState, ObservedState, RunEvent};
 
-/// Checks that a node keeps each record until the removal margin has passed after the session's absolute
-/// deadline.
+/// Checks that a node keeps each session's record until at least `removal_margin_ms` after the session's
+/// absolute deadline.
 ///
 /// A node is exempt if it lost disk contents or had a clock fault, or if partitions may have moved to other
 /// nodes.

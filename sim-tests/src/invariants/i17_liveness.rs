@@ -6,11 +6,11 @@ use super::Invariant;
 use crate::oracle::{Oracle, RequestId};
 use crate::record::{ObservedState, Phase, RequestResult, RunEvent};
 
-/// Checks that all planned requests complete before the liveness phase, and that every request in that phase
-/// succeeds.
+/// Checks that the cluster recovers after all faults have ended: every pending request completes, and every
+/// new request succeeds.
 ///
-/// A write that waits for other replicas must be confirmed within the time limit for convergence. I1 checks
-/// that the replicas converge.
+/// A write that waits for other replicas must be confirmed within the plan's `converge_ms_max`. Invariant I1
+/// checks that the replicas converge.
 #[derive(Default)]
 pub(crate) struct Liveness {
     pending_liveness_checks: BTreeSet<usize>,
@@ -66,8 +66,8 @@ impl Invariant for Liveness {
 }
 
 impl Liveness {
-    /// Fails if a partially successful write waited for the whole convergence time limit after all faults had
-    /// ended.
+    /// Fails if a write still had too few confirmations from other replicas `converge_ms_max` after all
+    /// faults had ended.
     fn check_confirmation_wait(
         &self,
         operation: usize,

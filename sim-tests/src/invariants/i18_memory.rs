@@ -4,14 +4,17 @@ use super::Invariant;
 use crate::oracle::Oracle;
 use crate::record::RunEvent;
 
-/// The size of the largest log entry in a simulation. A buffer may exceed its limit by one in-flight entry.
+/// The size of the largest log entry in a simulation. A peer's replication buffer may exceed its limit by one
+/// such entry.
 const ENTRY_BYTES_MAX: u64 = 512;
 
-/// The default value of `engine.held_bytes_max`, which limits deferred writes.
+/// The limit on the replicated writes that a node holds back because their timestamps are in the future. It
+/// equals the default of `engine.held_bytes_max`.
 const DEFERRED_BYTES_MAX: u64 = 4 << 20;
 
-/// Checks that each peer's buffer stays within `replication.buffer_bytes_max`, and that deferred writes stay
-/// within `engine.held_bytes_max`.
+/// Checks a node's memory limits. Each peer's replication buffer must stay within
+/// `replication.buffer_bytes_max`, and the writes held back because of future timestamps must stay within
+/// `engine.held_bytes_max`.
 pub(crate) struct BufferLimits;
 
 impl Invariant for BufferLimits {

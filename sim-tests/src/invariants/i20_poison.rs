@@ -4,8 +4,8 @@ use super::Invariant;
 use crate::oracle::Oracle;
 use crate::record::RunEvent;
 
-/// Checks that no node accepts or forwards an invalid log entry. The simulation marks the entries that it
-/// injects, and reports where they reappear.
+/// Checks that no node accepts or forwards a malformed or forged log entry. The simulator marks the entries
+/// that it injects, and records a `PoisonSpread` event if one reappears.
 pub(crate) struct PoisonContainment;
 
 impl Invariant for PoisonContainment {

@@ -1,4 +1,5 @@
-//! I21: timestamps increase, also across restarts, and never run far ahead. No dot is reused.
+//! I21: a node's timestamps always increase, even across restarts, and are never far ahead of its clock. No
+//! write ID (dot) is used twice.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,30 +8,33 @@ use crate::oracle::{Oracle, Persistence};
 use crate::plan::NodeId;
 use crate::record::{DiskLoss, RunEvent, START_UNIX_MS};
 
-/// The margin for rounding and for delays within a node, in milliseconds.
+/// The extra tolerance when checking how far a timestamp is ahead of a clock, in milliseconds. It allows for
+/// rounding and for delays within a node.
 const ROUNDING_MARGIN_MS: u64 = 50;
 
-/// The age at which a timestamp must survive a power loss, in microseconds. It is several times the longest
-/// sync interval of any plan, including slack.
+/// The time after which a node must have synced a timestamp to disk, so that a power loss cannot erase it. It
+/// is several times the longest sync interval of any plan.
 const SYNC_DELAY_US_MAX: u64 = 5_000_000;
 
-/// The fault-free time after which all clocks must be correct and trusted, in microseconds.
+/// How long after the last fault all clocks must be correct and trusted again, in microseconds.
 const FAULT_FREE_US_MIN: u64 = 15_000_000;
 
-/// The replica ID, incarnation and partition that share one series of sequence numbers.
+/// Identifies one series of write sequence numbers: the replica ID, the incarnation (which increases with
+/// each restart) and the partition.
 type SequenceKey = (u16, u32, u16);
 
-/// Checks the timestamps and dots that nodes assign to writes.
+/// Checks the timestamps and the unique IDs (dots) that nodes assign to writes.
 ///
-/// - A node's timestamps strictly increase. It may forget unsynced timestamps in a power loss, and may
-///   abandon those that only a wrong clock can have issued.
-/// - A node with a healthy clock stays within the permitted offset of that clock, however far ahead a peer
-///   is. After a clock fault, a node must issue correct timestamps again once the run has been free of faults
-///   for a while.
-/// - Each incarnation of a replica numbers its dots without gaps or repeats.
+/// - A node's timestamps strictly increase. The node may forget unsynced timestamps in a power loss, and may
+///   abandon timestamps that only a wrong clock can have issued.
+/// - If a node's clock is healthy, its timestamps are at most `clock_offset_ms_max` ahead of that clock,
+///   however far ahead a peer is. After a clock fault, the node must issue correct timestamps again once the
+///   run has been free of faults for a while.
+/// - Between two restarts, a node numbers its writes to each partition without gaps or repeats.
 #[derive(Default)]
 pub(crate) struct TimestampsAndDots {
-    /// The timestamps that each node must still remember, as `(at_us, hlc)` pairs in increasing order.
+    /// The timestamps that each node has issued and cannot have lost, in increasing order. Each pair is the
+    /// simulated time in microseconds and the hybrid logical clock value.
     timestamps: BTreeMap<NodeId, Vec<(u64, u64)>>,
     last_sequence_numbers: BTreeMap<SequenceKey, u64>,
     active_faults: BTreeSet<usize>,
@@ -123,8 +127,8 @@ impl TimestampsAndDots {
     }
 }
 
-/// Fails if a timestamp is too far ahead of the node's correct wall clock. `is_quiet` means that no fault has
-/// been active recently.
+/// Fails if the timestamp `hlc` is too far ahead of the time that the node's clock would show without faults.
+/// `is_quiet` is true if no fault has been active recently.
 fn check_not_too_far_ahead(
     node: NodeId,
     hlc: u64,

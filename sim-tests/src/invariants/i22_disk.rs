@@ -7,10 +7,10 @@ use crate::oracle::{Oracle, Persistence, TrackedRequest};
 use crate::plan::{Action, Fault, NodeId};
 use crate::record::{NodeState, RequestResult, RunEvent};
 
-/// Checks that a node stops acknowledging writes from its first failed disk operation until it restarts.
+/// Checks that a node acknowledges no writes between its first failed disk operation and its next restart.
 ///
-/// This applies to synced writes immediately, and to buffered writes after the maximum sync delay. Retries
-/// and writes that may be no-ops are exempt, because they need no disk access.
+/// This applies to synced writes immediately, and to buffered writes once the node must have attempted a
+/// sync. Retries and writes that may change nothing are exempt, because they need no disk access.
 #[derive(Default)]
 pub(crate) struct DiskFailure {
     disk_failed_us: BTreeMap<NodeId, u64>,

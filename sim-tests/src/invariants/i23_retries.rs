@@ -7,10 +7,11 @@ use crate::oracle::Oracle;
 use crate::plan::SessionId;
 use crate::record::{ObservedContent, ObservedState, RequestResult, RunEvent};
 
-/// Checks that a session's counter stays within the range that its requests can add up to.
+/// Checks that a retried increment is applied only once: a session's counter must stay within the range that
+/// its requests can add up to.
 ///
-/// Only one incarnation of one node knows an idempotency key, so a retry on another node or after a restart
-/// may be counted again.
+/// A retry on another node or after a restart may be applied again, because only the process that handled the
+/// first request knows its idempotency key.
 pub(crate) struct IdempotentRetries;
 
 impl Invariant for IdempotentRetries {

@@ -1,4 +1,5 @@
-//! I25: the change feed reports every write exactly once, or reports a gap.
+//! I25: the change feed reports every durable attribute write and revocation, or reports that it missed
+//! writes. It never reports an attribute write twice.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,11 +8,12 @@ use crate::oracle::{Oracle, TrackedRequest};
 use crate::plan::{Action, Level, SessionId};
 use crate::record::{FeedEvent, Phase, RunEvent};
 
-/// Checks each region's change feed, which a client resumes from its cursor after every disconnect.
+/// Checks that each region's change feed is complete and has no duplicates, although its client repeatedly
+/// disconnects and resumes.
 ///
 /// The feed must never report an attribute write twice. By the end of the run, it must have reported every
-/// durable attribute write and revocation, unless it later reported a gap in that partition. A feed that
-/// reports nothing at all is checked in the same way.
+/// durable attribute write and revocation, unless it later reported a gap in that partition. This also
+/// applies to a feed that delivered no events.
 #[derive(Default)]
 pub(crate) struct ChangeFeed {
     /// The events that each region's feed has reported, by region index.
@@ -27,12 +29,13 @@ struct FeedHistory {
     reported_writes: BTreeSet<FeedWrite>,
     reported_operations: BTreeSet<usize>,
     revoked_sessions: BTreeSet<SessionId>,
-    /// The time of the latest gap that the feed reported for each partition, in microseconds.
+    /// For each partition, the last time at which the feed reported that it had missed writes, in
+    /// microseconds.
     last_gap_us: BTreeMap<u32, u64>,
 }
 
-/// Identifies a write by its operation index, replica ID and time in milliseconds. One operation can cause
-/// several writes if the client sent it to several nodes.
+/// Identifies a write in the change feed by its operation index, replica ID and time in milliseconds. The
+/// index alone is not enough, because an operation that was sent to several nodes can cause several writes.
 type FeedWrite = (usize, u32, u64);
 
 impl Invariant for ChangeFeed {
@@ -108,8 +111,8 @@ impl ChangeFeed {
 }
 
 impl FeedHistory {
-    /// Returns the time of the latest gap reported for a partition, or for any partition if `partition` is
-    /// `None`.
+    /// Returns the last time at which the feed reported missed writes in `partition`, or in any partition if
+    /// `partition` is `None`.
     fn latest_gap_us(&self, partition: Option<&u32>) -> Option<u64> {
         match partition {
             Some(partition) => self.last_gap_us.get(partition).copied(),
@@ -117,8 +120,8 @@ impl FeedHistory {
         }
     }
 
-    /// Returns whether the feed has reported a request, or is not required to. Only creates, attribute writes
-    /// and revocations are required.
+    /// Returns whether the feed has reported `request`, or does not have to. It must report only creates,
+    /// attribute writes and revocations.
     fn has_reported(&self, request: &TrackedRequest, oracle: &Oracle) -> bool {
         let session = request.planned.session;
         match request.planned.action {
@@ -136,9 +139,11 @@ impl FeedHistory {
     }
 }
 
-/// Returns whether a request was sent before the latest reported gap, so that the feed may omit it.
+/// Returns whether the change feed may omit `request`, because the request was sent before the feed reported
+/// missed writes at `gap_us`.
 ///
-/// A repeated revocation produces no event, so it is also excused if an earlier revocation may be in the gap.
+/// A revocation may also be omitted if another revocation of the session was sent before `gap_us`, because
+/// only the first one produces an event.
 fn may_be_missing(request: &TrackedRequest, gap_us: Option<u64>, oracle: &Oracle) -> bool {
     let Some(gap_us) = gap_us else { return false };
     let is_before = |request: &TrackedRequest| request.sent_us <= gap_us;

@@ -10,11 +10,12 @@ use crate::record::{ObservedState, RunEvent};
 
 /// Checks that no node reports a session or ID as unknown while a responsive node stores it as live.
 ///
-/// A node can look the session up on its peers. If a region is isolated, the node cannot know, and must not
-/// report the session as unknown. The exception is a request with a causal token whose writes have arrived.
+/// A node must ask its peers first. If a region is unreachable, the node cannot know whether the session
+/// exists there, and so must not report it as unknown. The exception is a request with a causal token whose
+/// writes have arrived.
 ///
-/// The check is skipped during faults on individual links, because a neighbor may respond on behalf of a node
-/// whose writes it has not received yet.
+/// The check is skipped during faults on individual links, because a peer may then respond for its whole
+/// region without having that region's latest writes.
 pub(crate) struct NoFalseDenials;
 
 impl Invariant for NoFalseDenials {
@@ -46,8 +47,8 @@ impl Invariant for NoFalseDenials {
     }
 }
 
-/// Returns whether the invariant applies to a request, given the network, the layout and any logouts of the
-/// session.
+/// Returns whether a "not found" response to `request` can be checked. It cannot if individual links had
+/// faults, partitions may have moved, or the session may have been logged out.
 fn is_checkable(request: &TrackedRequest, oracle: &Oracle) -> bool {
     let nodes = oracle.nodes();
     let is_revoke = |other: &TrackedRequest| other.planned.action == Action::Revoke;

@@ -46,7 +46,8 @@ impl Invariant for SessionLimit {
     }
 }
 
-/// Returns whether the principal has a durable login to the session.
+/// Returns whether `principal` has a login to the session that was acknowledged, and that no fault can have
+/// destroyed.
 fn has_durable_login(session: SessionId, principal: &str, oracle: &Oracle) -> bool {
     let is_login =
         |action| matches!(action, Action::Login { principal: number } if format!("p{number}") == principal);

@@ -6,8 +6,8 @@ use crate::oracle::redis::{KeyHistory, ObservedValue, Operation};
 use crate::plan::redis::KeyKind;
 use crate::record::{RedisReply, RunEvent};
 
-/// Checks that an acknowledged delete wins over every write that had not seen it, and that the logout rules
-/// discard stale session writes.
+/// Checks that an acknowledged Redis delete wins over every concurrent write, and that a request that loaded
+/// a session before its logout cannot save it again.
 pub(crate) struct RedisDeletes;
 
 impl Invariant for RedisDeletes {
@@ -47,8 +47,8 @@ fn check_deletes(history: &KeyHistory<'_>) -> Result<(), String> {
     Ok(())
 }
 
-/// Returns whether the `if_seen_absent` rule must discard a write: its connection read the session, which was
-/// then deleted before the write.
+/// Returns whether `write` saves a PHP session that its connection had read before `delete` removed it. The
+/// `if_seen_absent` logout rule must discard such a write.
 fn is_stale_write(history: &KeyHistory<'_>, write: &Operation, delete: &Operation) -> bool {
     let is_stale = |read: &Operation| {
         matches!(read.reply, RedisReply::Text(_))
@@ -60,8 +60,8 @@ fn is_stale_write(history: &KeyHistory<'_>, write: &Operation, delete: &Operatio
     history.key.kind == KeyKind::PhpSession && history.preceding_read(write).is_some_and(is_stale)
 }
 
-/// Returns whether a write must lose to a delete, because it had seen neither that delete nor any delete that
-/// may have a later timestamp.
+/// Returns whether `delete` must win over `write`. It must if the write's node had seen neither that delete
+/// nor any delete that may be later.
 fn loses_to_delete(history: &KeyHistory<'_>, write: &Operation, delete: &Operation) -> bool {
     let is_unseen =
         |delete: &Operation| write.precedes(delete) || history.health.was_partitioned_between(delete, write);

@@ -7,7 +7,8 @@ use crate::oracle::Oracle;
 use crate::oracle::redis::KeyHistory;
 use crate::record::RunEvent;
 
-/// Checks that every reply matches a write that has not been superseded.
+/// Checks that every Redis reply contains a value that some request wrote, and that no later write has
+/// certainly replaced.
 ///
 /// This detects invented values and lost writes. It also covers read-your-writes within a region, TTLs, and
 /// the per-field merge of hashes and sets.

@@ -8,8 +8,8 @@ use crate::oracle::redis::{KeyHistory, ObservedValue, Operation};
 use crate::plan::redis::{Command, KeyKind};
 use crate::record::{RedisReply, RunEvent};
 
-/// Checks that counters are exact, that no two commands replace the same version of a key, and that no client
-/// sees half of a transfer.
+/// Checks that Redis commands are atomic: counters are exact, no two commands replace the same version of a
+/// key, and no client sees half of a two-key transaction.
 pub(crate) struct RedisAtomicity;
 
 impl Invariant for RedisAtomicity {
@@ -34,8 +34,8 @@ impl Invariant for RedisAtomicity {
     }
 }
 
-/// Fails if two commands replaced the same version of a slot. This detects two holders of one lock, two
-/// `GETDEL`s of one value, and lost updates.
+/// Fails if two commands replaced the same version of a string, hash field or set member. This detects two
+/// holders of one lock, two `GETDEL`s of one value, and lost updates.
 fn check_versions_replaced_once(history: &KeyHistory<'_>) -> Result<(), String> {
     let mut successors: BTreeMap<(u8, Option<usize>), Vec<&Operation>> = BTreeMap::new();
     for observation in &history.observations {
@@ -56,8 +56,8 @@ fn check_versions_replaced_once(history: &KeyHistory<'_>) -> Result<(), String> 
     Ok(())
 }
 
-/// Fails if a reader saw different values in the two keys of a pair. They may differ only after a transfer
-/// that failed, or that ran while the region was exempt.
+/// Fails if a reader saw different values in two keys that are always written together. They may differ only
+/// if the write failed, or if a fault had suspended the region's atomicity guarantee.
 fn check_no_torn_transfer(history: &KeyHistory<'_>) -> Result<(), String> {
     // Each operation on a pair contributes two consecutive observations, one per key.
     for pair in history.observations.chunks_exact(2) {

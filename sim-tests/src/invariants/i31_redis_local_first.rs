@@ -8,12 +8,12 @@ use crate::oracle::redis::{KeyHistory, Operation};
 use crate::plan::redis::{Command, KeyKind};
 use crate::record::RunEvent;
 
-/// The latency limit for a command in a healthy region. It is below the 300 ms for which a node waits for an
-/// unresponsive peer.
+/// The latency limit for a Redis command in a healthy region. A command that waited for an unresponsive peer
+/// exceeds it, because that wait takes 300 ms.
 const LATENCY_US_MAX: u64 = 280_000;
 
-/// Checks that writes, and reads of known keys, succeed promptly in a healthy region, whatever happens to
-/// other regions.
+/// Checks that Redis commands succeed promptly in a healthy region, whatever happens to other regions. Reads
+/// of keys that the region may not store are exempt.
 pub(crate) struct RedisLocalFirst;
 
 impl Invariant for RedisLocalFirst {
@@ -57,14 +57,14 @@ impl Invariant for RedisLocalFirst {
     }
 }
 
-/// Returns whether a command queries other regions for an unknown key. Reads do, and so does `GETDEL`,
-/// because a one-time token may have been written in another region.
+/// Returns whether a command queries other regions when its key is not found locally. Reads do so. `GETDEL`
+/// does too, because it typically redeems a one-time token that another region may have written.
 fn may_query_other_regions(operation: &Operation) -> bool {
     operation.is_read() || operation.request.command == Command::GetDel
 }
 
-/// Returns whether the reader's region must have a record of the key. Among deleted keys, only sessions keep
-/// their tombstones.
+/// Returns whether the region that served `read` must already store the key, or a tombstone for it. Only
+/// session keys are sure to have a tombstone after a delete.
 fn is_known_in_region(history: &KeyHistory<'_>, read: &Operation) -> bool {
     let is_session = matches!(history.key.kind, KeyKind::ExpressSession | KeyKind::PhpSession);
     let may_be_gone = history.key.kind == KeyKind::Set

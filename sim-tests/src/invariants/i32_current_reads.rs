@@ -10,12 +10,12 @@ use crate::record::{ObservedState, RequestResult, RunEvent};
 /// `docs/operate/recovery.md`.
 const REVOCATION_DELAY_US_MAX: u64 = 5_000_000;
 
-/// Checks that a node does not serve a session that was revoked in its region over five seconds earlier, even
-/// after an outage, pause or restore.
+/// Checks that a node does not serve a session that was revoked in its region more than five seconds earlier,
+/// even after an outage, pause or restore.
 ///
-/// The check requires that local links were healthy during those five seconds, and that the revoking node
-/// kept running and still had the revocation. Nodes with clock or disk faults are exempt, because those
-/// faults delay writes by design.
+/// The check applies only if the region's internal links were healthy during those five seconds, and the
+/// revoking node kept running and still had the revocation. Nodes with clock or disk faults are exempt,
+/// because those faults delay writes by design.
 pub(crate) struct RegionalRevocation;
 
 impl Invariant for RegionalRevocation {

@@ -5,10 +5,10 @@ use crate::oracle::Oracle;
 use crate::plan::{Consistency, Fault};
 use crate::record::{RequestResult, RunEvent};
 
-/// Checks that `LocalQuorum` writes reach their quorum while one zone is down.
+/// Checks that `LocalQuorum` writes reach their quorum while one availability zone is down.
 ///
-/// The check applies only to plans without other faults, because any other fault could disable a second
-/// replica.
+/// The check applies only if the zone loss is the run's only fault, because any other fault could disable a
+/// second replica.
 pub(crate) struct ZoneFailureQuorum;
 
 impl Invariant for ZoneFailureQuorum {

@@ -1,8 +1,8 @@
-//! The invariants that every run must satisfy, one per file, and the checker that applies them.
+//! The invariants that every simulated run must satisfy, one per file, and the checker that applies them.
 //!
-//! Property tests in the node's `session` module check I2 (the merge laws). I19 (overload) is not checked.
-//! I24 (tenant isolation), I25 (the change feed) and I28 to I31 (Redis clients) are checked only at the full
-//! level.
+//! Two invariants have no file here: property tests in the node's `session` module check I2 (the merge laws),
+//! and I19 (overload) is not checked. I24 (tenant isolation), I25 (the change feed) and I28 to I31 (Redis
+//! clients) are checked only in full-level simulations, which run whole nodes and clients.
 
 mod i01_convergence;
 mod i03_durability;
@@ -51,13 +51,14 @@ pub(crate) trait Invariant: Send {
     /// Returns the invariant's ID, such as `I6`.
     fn id(&self) -> &'static str;
 
-    /// Checks one event. The oracle has already recorded the event.
+    /// Checks that `event` does not violate the invariant. `oracle`, the history of the run, already includes
+    /// the event.
     ///
     /// # Errors
     /// Returns a description of the violation.
     fn check(&mut self, at_us: u64, event: &RunEvent, oracle: &Oracle) -> Result<(), String>;
 
-    /// Checks the complete run after it has ended.
+    /// Checks the conditions that apply only at the end of the run.
     ///
     /// # Errors
     /// Returns a description of the violation.
@@ -67,7 +68,8 @@ pub(crate) trait Invariant: Send {
     }
 }
 
-/// Feeds a run's events to the oracle, and checks them against all invariants.
+/// Adds each event of a run to the `Oracle`, which models the allowed results, and checks the event against
+/// all invariants.
 pub(crate) struct InvariantChecker {
     oracle: Oracle,
     invariants: Vec<Box<dyn Invariant>>,
@@ -111,7 +113,8 @@ impl InvariantChecker {
         Self { oracle: Oracle::new(plan), invariants }
     }
 
-    /// Records an event in the oracle, and returns the first violation that the event causes.
+    /// Adds an event to the run's history, and checks it against all invariants. Returns the first violation
+    /// as an error.
     pub(crate) fn check_event(&mut self, at_us: u64, event: &RunEvent) -> Result<(), Violation> {
         self.oracle.record_event(at_us, event);
         if let RunEvent::ViolationDetected { invariant, detail } = event {

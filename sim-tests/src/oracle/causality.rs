@@ -30,10 +30,11 @@ impl Oracle {
             )
     }
 
-    /// Returns whether `earlier` is overwritten on every replica that has all `required` writes.
+    /// Returns whether the write `earlier` is certainly overwritten on every replica that has all writes in
+    /// `required`.
     ///
-    /// That is the case if each request of its operation that may have taken effect was seen by a required
-    /// write that matches `conflicts`.
+    /// That is the case if a write in `required` matches `conflicts` and is causally after `earlier`. If the
+    /// operation was retried, this must be true of each attempt that may have taken effect.
     pub(super) fn is_superseded(
         &self,
         earlier: &TrackedRequest,
@@ -50,8 +51,8 @@ impl Oracle {
         effects.all(|effect| later.iter().any(|later| self.has_seen(later, effect)))
     }
 
-    /// Returns whether `other` may have been applied after `earlier`. It may, unless it belongs to the same
-    /// operation or was applied before `earlier` was first sent.
+    /// Returns whether `other` may have been applied after `earlier`. Returns `false` if both requests belong
+    /// to the same operation, or if `other` was applied before `earlier` was first sent.
     pub(super) fn may_follow(&self, other: &TrackedRequest, earlier: &TrackedRequest) -> bool {
         other.id.0 != earlier.id.0 && !other.was_applied_before(self.first_sent_us(earlier))
     }

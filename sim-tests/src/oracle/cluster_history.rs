@@ -7,7 +7,7 @@ use super::node_history::{DataLoss, NodeHistory, TimeSpan};
 use crate::plan::{Fault, FaultClass, Level, NodeId, Plan};
 use crate::record::{DiskLoss, NodeState, Phase, RunEvent};
 
-/// The time that a healthy node may need to persist a write, in addition to the sync interval.
+/// The extra time, beyond the configured sync interval, that a healthy node may need to sync a write to disk.
 const SYNC_SLACK_US: u64 = 250_000;
 
 /// How long links may take to reconnect after a node starts or a network fault ends.
@@ -21,10 +21,10 @@ const CLOCK_RECOVERY_US: u64 = 10_000_000;
 pub(crate) enum Persistence {
     /// The node acknowledged the write as synced to disk.
     Synced,
-    /// The write is in the node's log, and reaches the disk with the next sync.
+    /// The write is in the node's write-ahead log, and reaches the disk with the next sync.
     Logged,
-    /// The write may have arrived as part of a whole record from a peer, which reaches the disk only with the
-    /// next checkpoint.
+    /// The write may have arrived inside a whole record that was copied from a peer. Such a record bypasses
+    /// the write-ahead log, and reaches the disk only with the next checkpoint.
     Transferred,
 }
 
@@ -169,13 +169,14 @@ impl ClusterHistory {
         spans.filter(|span| span.until_us.is_none()).for_each(|span| span.until_us = Some(at_us));
     }
 
-    /// Returns the index of a node's region, or `None` for a node that a fault added.
+    /// Returns the index of a node's region. Returns `None` if the node joined during the run, because its
+    /// region is not recorded.
     pub(crate) fn region(&self, node: NodeId) -> Option<usize> {
         self.nodes.get(&node)?.region
     }
 
-    /// Returns the nodes that may belong to a region. This includes all nodes that faults added, because
-    /// their region is unknown.
+    /// Returns the nodes that may belong to `region`. This includes every node that joined during the run,
+    /// because the region of such a node is not recorded.
     pub(crate) fn nodes_in_region(&self, region: usize) -> impl Iterator<Item = NodeId> + '_ {
         let may_be_in_region =
             move |node: &NodeHistory| node.region.is_none_or(|node_region| node_region == region);
@@ -193,7 +194,8 @@ impl ClusterHistory {
         self.nodes.get(&node)?.removed_us
     }
 
-    /// Returns the times at which a node reported that every replica has its data.
+    /// Returns the times at which `node` finished a drain, by reporting that the other replicas have all of
+    /// its data.
     pub(crate) fn handover_times_us(&self, node: NodeId) -> &[u64] {
         self.nodes.get(&node).map(|node| &*node.handover_times_us).unwrap_or_default()
     }
@@ -209,7 +211,7 @@ impl ClusterHistory {
         self.nodes.keys().map(|node| self.restart_count(*node, from_us, until_us)).max().unwrap_or_default()
     }
 
-    /// Returns whether a fault has changed the membership, so that partitions may have moved between nodes.
+    /// Returns whether any fault may have changed the membership, and so moved partitions between nodes.
     pub(crate) fn may_have_rebalanced(&self) -> bool {
         self.may_have_rebalanced
     }
@@ -223,8 +225,8 @@ impl ClusterHistory {
         }
     }
 
-    /// Returns whether every active network fault isolates a whole region, and links had time to reconnect
-    /// from earlier faults before `from_us`.
+    /// Returns whether the network is healthy, apart from whole regions being isolated. Also requires that
+    /// the last network fault ended long enough before `from_us` for links to reconnect.
     pub(crate) fn has_only_region_isolation(&self, from_us: u64) -> bool {
         let class =
             |fault_index: &usize| self.plan.faults.get(*fault_index).map(|planned| planned.fault.class());
@@ -303,10 +305,11 @@ impl ClusterHistory {
         self.nodes.keys().any(|node| self.had_clock_fault(*node, 0, until_us))
     }
 
-    /// Returns the clock step that is active on a node at `at_us`: its size in milliseconds and its start
-    /// time in microseconds.
+    /// Returns the clock jump that affects `node` at `at_us`: its size in milliseconds and its start time in
+    /// microseconds.
     ///
-    /// Returns `None` if the node has had any other clock fault, because the total offset is then unknown.
+    /// Returns `None` if there is no such jump. Also returns `None` if the node has had any other clock
+    /// fault, because the total offset is then unknown.
     pub(crate) fn active_clock_step(&self, node: NodeId, at_us: u64) -> Option<(i64, u64)> {
         let faults = &self.nodes.get(&node)?.clock_faults;
         let (fault_index, span) = faults.iter().rfind(|(_, span)| span.overlaps(at_us, at_us, 0))?;
@@ -343,7 +346,8 @@ impl ClusterHistory {
         })
     }
 
-    /// Returns the maximum time that a healthy node takes to checkpoint a record that is only in memory.
+    /// Returns the maximum time until a healthy node's next checkpoint has written a changed record from
+    /// memory to disk.
     fn checkpoint_delay_us_max(&self) -> u64 {
         2_000_000 + 2_000 * self.plan.shape.checkpoint_interval_ms
     }

@@ -6,12 +6,13 @@ use super::{Oracle, RequestId, TrackedRequest};
 use crate::plan::{Action, INITIAL_ATTRIBUTE, NodeId, SessionId, value_written_by};
 use crate::record::{IdVersion, ObservedContent, ObservedState};
 
-/// A session state that a read or probe observed, with the circumstances of the observation.
+/// A session state that a node reported, together with the ID that was used, the node and the time.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SessionObservation<'a> {
     pub(crate) session: SessionId,
     pub(crate) observed: &'a ObservedState,
-    /// The session ID that the read presented. A probe needs no ID, and uses the original one here.
+    /// The session ID that the read sent. It is the session's original ID if the simulator inspected the node
+    /// directly.
     pub(crate) presented_id: IdVersion,
     /// The node that reported the state, if it is known.
     pub(crate) node: Option<NodeId>,
@@ -20,7 +21,7 @@ pub(crate) struct SessionObservation<'a> {
 }
 
 impl Oracle {
-    /// Checks that a replica that has all `required` writes may report the observed state.
+    /// Checks that the observed session state is possible on a replica that has all writes in `required`.
     ///
     /// # Errors
     /// Returns a description of the missing or unexpected content.
@@ -107,8 +108,8 @@ impl Oracle {
         Ok(())
     }
 
-    /// Checks that a session has the attribute that it was created with. Without it, the record is
-    /// incomplete.
+    /// Checks that a session still has `INITIAL_ATTRIBUTE`, with a value that a create request wrote. A
+    /// missing attribute means that the node served an incomplete record.
     fn check_initial_attribute(&self, session: SessionId, content: &ObservedContent) -> Result<(), String> {
         let initial_value = content.attributes.get(INITIAL_ATTRIBUTE);
         match initial_value.map(|initial_value| {
@@ -120,7 +121,8 @@ impl Oracle {
         }
     }
 
-    /// Checks that some request wrote an attribute's value, and that no required write has superseded it.
+    /// Checks that some request wrote this value of the attribute `name`, and that no write in `required` has
+    /// replaced it.
     fn check_attribute_value(
         &self,
         session: SessionId,
@@ -146,8 +148,8 @@ impl Oracle {
         Ok(())
     }
 
-    /// Checks that every required attribute, set member and login is present, unless a request may have
-    /// removed it.
+    /// Checks that `content` has every attribute, set member and login that a write in `required` added,
+    /// unless a later request may have removed it.
     fn check_required_fields(
         &self,
         session: SessionId,
@@ -178,7 +180,8 @@ impl Oracle {
         Ok(())
     }
 
-    /// Checks that a set member has an addition that no required removal has superseded.
+    /// Checks that some request added `member` to the session's set, and that no write in `required` has
+    /// removed it since.
     fn check_member(
         &self,
         session: SessionId,
@@ -201,7 +204,8 @@ impl Oracle {
         Err(format!("{member} is in the set of {session}, but it was never added or was later removed"))
     }
 
-    /// Checks that the principal has a login to the session that no required login has superseded.
+    /// Checks that some request logged `principal` in to the session, and that no login in `required` has
+    /// replaced that login.
     fn check_principal(
         &self,
         session: SessionId,

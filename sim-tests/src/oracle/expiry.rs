@@ -1,4 +1,5 @@
-//! Bounds the times at which a session may expire, measured in true time.
+//! Computes the earliest and latest times at which a session may expire. All times are true simulated time,
+//! without any node's clock skew.
 
 use std::collections::BTreeSet;
 
@@ -6,8 +7,8 @@ use super::content::SessionObservation;
 use super::{Oracle, RequestId, TrackedRequest};
 use crate::plan::{Action, SessionId};
 
-/// A node skips a touch that would extend the idle deadline by less than the idle timeout divided by this
-/// number.
+/// Determines the smallest idle deadline extension that a node writes, which is the idle timeout divided by
+/// this number. A touch that would extend the deadline by less is skipped.
 const TOUCH_SKIP_DIVISOR: u64 = 20;
 
 impl Oracle {
@@ -16,8 +17,8 @@ impl Oracle {
         1_000 * self.plan().shape.clock_offset_ms_max + 100_000
     }
 
-    /// Returns whether the session may have expired by the time of an observation, on a replica that has all
-    /// `required` writes.
+    /// Returns whether the session may have expired by the time of `observation`, on a replica that has all
+    /// writes in `required`.
     pub(super) fn may_be_expired(
         &self,
         observation: SessionObservation<'_>,
@@ -47,7 +48,8 @@ impl Oracle {
         may_have_wrong_clock || observed_us + self.clock_tolerance_us() >= absolute_us.min(used_us + idle_us)
     }
 
-    /// Returns the earliest possible absolute deadline of a session, in true time.
+    /// Returns the earliest possible absolute deadline of a session, in microseconds since the start of the
+    /// run.
     ///
     /// Returns `None` if the session was never created, or if a faulty clock may have set the deadline.
     pub(crate) fn absolute_deadline_us_min(&self, session: SessionId) -> Option<u64> {
@@ -59,16 +61,16 @@ impl Oracle {
         Some(first_us + 1_000 * self.plan().shape.absolute_timeout_ms)
     }
 
-    /// Returns the earliest possible idle deadline of a session that is never touched, in true time. Returns
-    /// `None` if the deadline cannot be bounded.
+    /// Returns the earliest possible idle deadline of a session, in microseconds since the start of the run.
+    /// Returns `None` if the session was never created, or if a faulty clock may have set the deadline.
     pub(crate) fn idle_deadline_us_min(&self, session: SessionId) -> Option<u64> {
         let shape = &self.plan().shape;
         let absolute_us = self.absolute_deadline_us_min(session)?;
         Some(absolute_us - 1_000 * (shape.absolute_timeout_ms - shape.idle_timeout_ms))
     }
 
-    /// Returns the latest possible absolute deadline of a session, in true time. Returns `None` if the
-    /// deadline cannot be bounded.
+    /// Returns the latest possible absolute deadline of a session, in microseconds since the start of the
+    /// run. Returns `None` if the session was never created, or if a faulty clock may have set the deadline.
     pub(crate) fn absolute_deadline_us_max(&self, session: SessionId) -> Option<u64> {
         let creates = self.create_requests(session);
         if creates.iter().any(|create| self.may_have_used_wrong_clock(create)) {
@@ -85,15 +87,15 @@ impl Oracle {
         )
     }
 
-    /// Returns the time at which a request's operation was first sent. A deduplicated retry has no effect of
-    /// its own, so the first request's time applies.
+    /// Returns when the first attempt of a request's operation was sent. That time matters even for a retry,
+    /// because a node responds to a duplicate with the first attempt's result.
     pub(crate) fn first_sent_us(&self, request: &TrackedRequest) -> u64 {
         self.request((request.id.0, false))
             .map_or(request.sent_us, |first| first.sent_us.min(request.sent_us))
     }
 
-    /// Returns the time by which a session has certainly expired, ignoring the requests that were sent at or
-    /// after `from_us`. Returns `None` if that time cannot be bounded.
+    /// Returns the time by which a session has certainly expired, considering only the writes sent before
+    /// `from_us`. Returns `None` if there is no such time, for example because a write is still in flight.
     pub(crate) fn expiry_us_max(&self, session: SessionId, from_us: u64) -> Option<u64> {
         let mut idle_expiry_us = 0;
         for request in self.possible_writes(session).filter(|request| request.sent_us < from_us) {
@@ -112,8 +114,8 @@ impl Oracle {
         self.possible_writes(session).filter(|request| request.planned.action == Action::Create).collect()
     }
 
-    /// Returns whether the node that applied a request may have had a wrong clock. If the node is unknown,
-    /// any node's clock counts.
+    /// Returns whether the node that applied a request may have had a wrong clock. If that node is unknown,
+    /// returns whether any node may have had one.
     fn may_have_used_wrong_clock(&self, request: &TrackedRequest) -> bool {
         match request.applied_at() {
             Some((node, applied_us)) => self.nodes().had_clock_fault(node, request.sent_us, applied_us),

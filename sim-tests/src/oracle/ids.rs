@@ -16,18 +16,18 @@ pub(crate) struct IdObservation {
     pub(crate) span_us: (u64, u64),
 }
 
-/// The number of replaced IDs that a session remembers.
+/// The maximum number of old IDs that a session remembers after rotations have replaced them.
 const REPLACED_IDS_MAX: usize = 8;
 
 impl Oracle {
-    /// Returns the rotations of a session that may have taken effect, each with its grace period in
-    /// microseconds.
+    /// Returns the requests that may have replaced (rotated) the session's ID, each with the old ID's grace
+    /// period in microseconds.
     fn rotations(&self, session: SessionId) -> impl Iterator<Item = (&TrackedRequest, u64)> {
         self.possible_writes(session).filter_map(|request| Some((request, rotation_grace_us(request)?)))
     }
 
-    /// Returns whether a replica that has all `required` writes may not know an ID, because it lacks the ID's
-    /// rotation or has forgotten the ID.
+    /// Returns whether `id` may be unknown to a replica that has all writes in `required`. The replica may
+    /// lack the rotation that created the ID, or may have forgotten the ID after many later rotations.
     pub(super) fn may_not_know_id(
         &self,
         session: SessionId,
@@ -39,7 +39,7 @@ impl Oracle {
         !has_rotation || self.rotations(session).count() >= REPLACED_IDS_MAX
     }
 
-    /// Checks that a replica that has all `required` writes may accept the observed ID.
+    /// Checks that a replica that has all writes in `required` is allowed to accept the observed session ID.
     ///
     /// # Errors
     /// Returns an error that names the rotation that replaced the ID.
@@ -67,10 +67,10 @@ impl Oracle {
         Ok(())
     }
 
-    /// Checks that `id` may be the session's current ID on a replica that has all `required` writes.
+    /// Checks that `id` may be the session's current ID on a replica that has all writes in `required`.
     ///
     /// # Errors
-    /// Returns an error if a required rotation replaced the ID, or if no request generated it.
+    /// Returns an error if a rotation in `required` replaced the ID, or if no request generated the ID.
     pub(crate) fn check_current_id(
         &self,
         session: SessionId,
@@ -95,11 +95,11 @@ impl Oracle {
         }
     }
 
-    /// Checks that a node may reject the observed ID as rotated.
+    /// Checks that a node is allowed to reject the observed session ID as replaced by a rotation.
     ///
     /// # Errors
-    /// Returns an error if no rotation may have replaced the ID, or if the ID's grace period cannot have
-    /// ended.
+    /// Returns an error if no rotation can have replaced the ID, or if the ID must still be in its grace
+    /// period.
     pub(crate) fn check_id_rejected(&self, observation: IdObservation) -> Result<(), String> {
         let IdObservation { session, id, span_us: (_, until_us) } = observation;
         self.check_id_replaced(session, id)?;
@@ -127,11 +127,12 @@ impl Oracle {
         Err(format!("{session} was reported as rotated, but no rotation replaced {id}"))
     }
 
-    /// Returns whether a rotation without a grace period invalidates `id` on every replica that has the
-    /// rotation.
+    /// Returns whether `rotation`, which has no grace period, makes `id` invalid on every replica that
+    /// applies it.
     ///
-    /// A rotation never invalidates an ID that descends from it. It invalidates any other ID, unless that
-    /// ID's lineage has another rotation without a grace period that may win the conflict.
+    /// An ID that results from the rotation, directly or through later rotations, stays valid. Any other ID
+    /// becomes invalid, unless it results from a concurrent rotation that also has no grace period and so may
+    /// win the conflict.
     fn is_invalidated_by(&self, id: IdVersion, rotation: &TrackedRequest) -> bool {
         let lineage = self.rotation_lineage(id);
         if lineage.contains(&rotation.id.0) {
@@ -147,8 +148,8 @@ impl Oracle {
         }
     }
 
-    /// Returns whether a rotation certainly came after `id` was generated. If so, `id` is not current on any
-    /// replica that has the rotation.
+    /// Returns whether `id` was certainly generated before `rotation`. If so, `id` is not the current ID on
+    /// any replica that has applied the rotation.
     fn id_precedes(&self, id: IdVersion, rotation: &TrackedRequest) -> bool {
         match id {
             IdVersion::Original => true,
@@ -159,16 +160,16 @@ impl Oracle {
         }
     }
 
-    /// Returns whether a rotation may have replaced `id`. It may, unless it generated the ID or is known to
-    /// precede it.
+    /// Returns whether `rotation` may have replaced `id`. Returns `false` if the rotation generated `id`, or
+    /// is known to have happened before `id` was generated.
     fn may_replace(&self, rotation: &TrackedRequest, id: IdVersion) -> bool {
         let operation = rotation.id.0;
         IdVersion::FromRotation(operation) != id
             && !(self.rotation_lineage(id).contains(&operation) && self.is_applied_at_most_once(operation))
     }
 
-    /// Returns whether every grace period that the observed ID may have been granted ended before the
-    /// observation.
+    /// Returns whether the observed session ID was certainly past its grace period, in which a replaced ID is
+    /// still accepted.
     fn has_grace_period_ended(&self, observation: IdObservation) -> bool {
         let IdObservation { session, id, span_us: (from_us, until_us) } = observation;
         let may_grant_grace = |request: &TrackedRequest| {
@@ -183,7 +184,8 @@ impl Oracle {
         !self.nodes().had_any_clock_fault(until_us) && granting_rotations.all(has_ended)
     }
 
-    /// Returns the plan indexes of the chain of rotations that led to `id`, newest first.
+    /// Returns the chain of rotations that led from the session's original ID to `id`, newest first. Each
+    /// item is an index into the plan's operations.
     fn rotation_lineage(&self, id: IdVersion) -> Vec<usize> {
         let mut lineage = Vec::new();
         let mut next = id;
@@ -202,8 +204,8 @@ impl Oracle {
         self.request((operation, false)).and_then(rotation_grace_us)
     }
 
-    /// Returns whether a rotation was applied at most once. A retry on a replica that has not seen the first
-    /// request could apply it again.
+    /// Returns whether the rotation with the index `operation` is certain not to have been applied twice.
+    /// That could happen if it was retried on a replica that had not seen the first attempt.
     fn is_applied_at_most_once(&self, operation: usize) -> bool {
         let client = self.plan().operations.get(operation).map(|planned| planned.client);
         let may_fail_over = self.plan().level == Level::Full && client.is_some_and(may_retry_on_other_node);

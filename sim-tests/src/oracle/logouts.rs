@@ -7,7 +7,8 @@ use super::{Oracle, TrackedRequest};
 use crate::plan::{Action, SessionId};
 
 impl Oracle {
-    /// Returns the global logout requests that may have taken effect, each with its principal.
+    /// Returns the requests that may have logged a principal out of all sessions, each with that principal's
+    /// number.
     pub(crate) fn global_logouts(&self) -> impl Iterator<Item = (&TrackedRequest, u8)> {
         self.requests.values().filter_map(|request| match request.planned.action {
             Action::LogOutEverywhere { principal } if request.may_have_effect() => Some((request, principal)),
@@ -15,7 +16,7 @@ impl Oracle {
         })
     }
 
-    /// Returns the namespace logout requests that may have taken effect.
+    /// Returns the requests that may have ended all sessions of the namespace.
     pub(crate) fn namespace_logouts(&self) -> impl Iterator<Item = &TrackedRequest> {
         let logouts = self.requests.values().filter(|request| request.planned.action == Action::EndNamespace);
         logouts.filter(|request| request.may_have_effect())
@@ -42,7 +43,7 @@ impl Oracle {
         self.possible_writes(session).filter(|request| request.planned.action == Action::Create)
     }
 
-    /// Returns whether the session is known to have been created before a namespace logout was first sent.
+    /// Returns whether the session was certainly created before the first attempt of `logout` was sent.
     pub(crate) fn was_created_before(&self, session: SessionId, logout: &TrackedRequest) -> bool {
         let first = self.request((logout.id.0, false)).unwrap_or(logout);
         let creations = self.iter_create_requests(session);
@@ -65,16 +66,16 @@ impl Oracle {
         })
     }
 
-    /// Returns the principal's logins to a session that may have taken effect.
+    /// Returns the requests that may have logged `principal` in to `session`.
     pub(crate) fn logins(&self, session: SessionId, principal: u8) -> impl Iterator<Item = &TrackedRequest> {
         let login = Action::Login { principal };
         self.possible_writes(session).filter(move |request| request.planned.action == login)
     }
 
-    /// Returns whether all of the principal's logins to the session were applied before `logout` was first
-    /// sent. If so, none of them can have seen the logout.
+    /// Returns whether all of the principal's logins to the session were applied before the first attempt of
+    /// `logout` was sent. If so, the logout must end the session.
     ///
-    /// The first request counts even if `logout` is a retry, because a node that remembers the first request
+    /// The first attempt counts even if `logout` is a retry, because a node that remembers the first attempt
     /// does not apply the retry.
     pub(crate) fn all_logins_precede(
         &self,

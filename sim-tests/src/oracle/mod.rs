@@ -28,10 +28,12 @@ use crate::record::{
     IdVersion, NodeState, ObservedState, Phase, Rejection, RequestCounts, RequestResult, RunEvent,
 };
 
-/// The maximum duration of a probe at the full level, in microseconds.
+/// The maximum time that the simulator takes to read a session's state from a node over gRPC, in
+/// microseconds.
 const PROBE_US_MAX: u64 = 3_000_000;
 
-/// The externally observable history of a run, from which the allowed session states are derived.
+/// The test oracle. It stores the requests, responses and faults of a run, and derives from them which
+/// session states a node may report.
 pub(crate) struct Oracle {
     plan: Plan,
     now_us: u64,
@@ -47,8 +49,8 @@ pub(crate) struct Oracle {
     client_tokens: BTreeMap<(SessionId, u16), BTreeSet<RequestId>>,
     /// The writes that the newest causal token of each session is known to cover.
     newest_tokens: BTreeMap<SessionId, BTreeSet<RequestId>>,
-    /// The latest probe of each session on each node in the comparison phase: its time in microseconds, the
-    /// observed state and the state hash.
+    /// The state of each session on each node, as last read during the final comparison of replicas. The
+    /// value is the time in microseconds, the state and its hash.
     final_probes: BTreeMap<(SessionId, NodeId), (u64, ObservedState, u128)>,
 }
 
@@ -150,10 +152,12 @@ impl Oracle {
         }
     }
 
-    /// Updates the modeled causal tokens after a response.
+    /// Updates the model of which writes the clients' causal tokens cover, after the response to request
+    /// `id`.
     ///
-    /// The response's token covers the writes of the request's token, the request's own write and the values
-    /// that it read. It also covers all earlier writes that the node accepted and has not lost.
+    /// The response's token covers everything that the request's token covered, the request's own write and
+    /// the values that the request read. It also covers all earlier writes that the node accepted and has not
+    /// lost.
     fn update_tokens(&mut self, id: RequestId) {
         let Some(request) = self.requests.get(&id) else { return };
         if !request.planned.action.targets_session() {
@@ -200,8 +204,8 @@ impl Oracle {
         }
     }
 
-    /// Returns the request that wrote `value`, unless its operation was sent twice and the writer is
-    /// ambiguous.
+    /// Returns the request that wrote `value`. Returns `None` if the operation was also retried, because
+    /// either request may then have written the value.
     fn unique_writer(&self, value: &str) -> Option<RequestId> {
         let operation = operation_that_wrote(value.as_bytes())?;
         let is_sent = |is_retry| self.requests.contains_key(&(operation, is_retry));
@@ -229,9 +233,11 @@ impl Oracle {
         self.phase
     }
 
-    /// Returns the earliest time at which a probe that was recorded at `at_us` may have started.
+    /// Returns the earliest possible start time of a probe (the simulator's own read of a session on one
+    /// node) that finished at `at_us`.
     ///
-    /// A probe is instantaneous at the core level, but is a request that takes time at the full level.
+    /// A probe is instantaneous in core-level simulations, but is an RPC that takes time in full-level
+    /// simulations.
     pub(crate) fn probe_start_us_min(&self, at_us: u64) -> u64 {
         match self.plan.level {
             Level::Core => at_us,
@@ -239,7 +245,8 @@ impl Oracle {
         }
     }
 
-    /// Returns the request with this ID. Requests of the liveness phase are not tracked.
+    /// Returns the request with this ID, or `None` if it is not tracked. Only the requests of operations in
+    /// the plan are tracked.
     pub(crate) fn request(&self, id: RequestId) -> Option<&TrackedRequest> {
         self.requests.get(&id)
     }
@@ -261,19 +268,19 @@ impl Oracle {
         self.session_requests(session).filter(|request| request.may_have_effect())
     }
 
-    /// Returns whether a session is part of the plan. Sessions of the liveness phase are not, so the oracle
-    /// does not know their writes.
+    /// Returns whether the plan lists `session`. Other sessions are created only to check recovery after the
+    /// faults, and their writes are not tracked.
     pub(crate) fn is_planned(&self, session: SessionId) -> bool {
         session.0 < self.plan.shape.sessions
     }
 
-    /// Returns every session that a tracked request has targeted.
+    /// Returns every session for which a client has sent a planned request.
     pub(crate) fn sessions(&self) -> impl Iterator<Item = SessionId> + '_ {
         self.requests_by_session.keys().copied()
     }
 
-    /// Returns the latest probe of each session on each node in the comparison phase, as `(session, node,
-    /// at_us, observed, state_hash)`.
+    /// Returns the state of each session on each node, as last read during the final comparison of replicas.
+    /// Each item is `(session, node, at_us, observed, state_hash)`.
     pub(crate) fn final_probes(
         &self,
     ) -> impl Iterator<Item = (SessionId, NodeId, u64, &ObservedState, u128)> {

@@ -7,15 +7,18 @@ use crate::record::NodeState;
 /// The data that a node may have lost in one incident.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum DataLoss {
-    /// The writes that were not yet synced, or that the failed disk could no longer sync.
+    /// The node may have lost the writes that it had not synced to disk, because it stopped or its disk
+    /// failed.
     Unsynced,
-    /// Any write. The node lost one record or its whole disk, or its disk will never be read again.
+    /// The node may have lost any write, because a record was corrupted, the disk was lost, or the disk will
+    /// never be read again.
     AnyWrite,
-    /// The writes that were not on the disk at this backup time, in microseconds.
+    /// The node was restored from a backup, and lost the writes that the backup lacks. The value is the time
+    /// of the backup, in microseconds.
     SinceBackup(u64),
 }
 
-/// An interval of simulated time. It has no end while `until_us` is `None`.
+/// An interval of simulated time. `until_us` is `None` while the interval is still ongoing.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct TimeSpan {
     pub(super) from_us: u64,
@@ -49,7 +52,8 @@ pub(super) struct NodeHistory {
     /// The period of each clock fault, by the fault's index in the plan.
     pub(super) clock_faults: BTreeMap<usize, TimeSpan>,
     pub(super) removed_us: Option<u64>,
-    /// The times at which the node reported that every replica has its data.
+    /// The times at which the node finished a drain, by reporting that the other replicas have all of its
+    /// data.
     pub(super) handover_times_us: Vec<u64>,
 }
 

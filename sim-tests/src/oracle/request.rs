@@ -1,4 +1,4 @@
-//! The oracle's record of a single request and its result.
+//! A single client request and its result, as the invariant checks track it.
 
 use std::collections::BTreeSet;
 
@@ -14,15 +14,15 @@ pub(crate) type RequestId = (usize, bool);
 pub(crate) enum RequestStatus {
     /// The request has not completed yet.
     Pending,
-    /// This node applied the write, which met its consistency level and durability.
+    /// The given node applied the write, and the write met its consistency level and durability.
     Acknowledged(NodeId),
-    /// This node applied the write, but too few replicas confirmed it in time.
+    /// The given node applied the write, but too few replicas confirmed it in time.
     PartialSuccess(NodeId),
-    /// This node served the read and returned this state.
+    /// The given node served the read, and returned the given session state.
     Read(NodeId, ObservedState),
     /// The request was rejected and had no effect.
     Rejected(Rejection),
-    /// The request timed out, and may still take effect.
+    /// The client does not know the outcome, for example after a timeout. The request may still take effect.
     Unknown,
 }
 
@@ -31,7 +31,7 @@ pub(crate) enum RequestStatus {
 pub(crate) struct TrackedRequest {
     pub(crate) id: RequestId,
     pub(crate) planned: PlannedOperation,
-    /// The session ID that the request presented.
+    /// The session ID that the client sent with the request.
     pub(crate) presented_id: IdVersion,
     pub(crate) sent_us: u64,
     pub(crate) completed_us: Option<u64>,

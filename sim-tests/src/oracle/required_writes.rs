@@ -1,4 +1,4 @@
-//! Determines which writes a read or probe must reflect.
+//! Determines which writes a node must have when it reports a session's state.
 
 use std::collections::BTreeSet;
 
@@ -40,9 +40,9 @@ impl Oracle {
 
     /// Returns whether a write was acknowledged and must have survived all faults so far.
     ///
-    /// A `Synced` write is on the coordinator's disk when it is acknowledged, and a `Buffered` write is there
-    /// after the sync interval. A quorum write has also reached a quorum of replicas, either in their logs or
-    /// as part of a record that is checkpointed later.
+    /// A `Synced` write is on the accepting node's disk when it is acknowledged, and a `Buffered` write is
+    /// there after the sync interval. A quorum write has also reached a quorum of replicas, although they may
+    /// not have synced it yet.
     pub(crate) fn must_survive(&self, request: &TrackedRequest) -> bool {
         let Some((coordinator, _)) = request.acknowledged_at() else { return false };
         if self.is_retained_by(request, coordinator, request.persistence())
@@ -67,8 +67,9 @@ impl Oracle {
         })
     }
 
-    /// Returns whether the coordinator handed a write over while draining, and some replica must have kept
-    /// the write since.
+    /// Returns whether a write survived the drain of `coordinator`, the node that accepted it. That requires
+    /// that the node still had the write when its handover completed, and that some other replica cannot have
+    /// lost it since.
     ///
     /// A node reports a completed handover only once every replica in every region has all of its data.
     fn is_handed_over(&self, request: &TrackedRequest, coordinator: NodeId) -> bool {

@@ -6,7 +6,7 @@ use super::{Oracle, RequestId, RequestStatus, TrackedRequest};
 use crate::plan::{Action, SessionId};
 
 /// The minimum time for which a node remembers an idempotency key, in microseconds. It is the node's
-/// idempotency window minus a margin for clock error.
+/// configured retention time, minus a margin for clock error.
 const IDEMPOTENCY_WINDOW_US: u64 = 110_000_000;
 
 /// The maximum number of attempts that a client makes for one request.
@@ -27,8 +27,8 @@ impl Oracle {
         effects.iter().map(|request| self.applied_attempts_max(request)).sum()
     }
 
-    /// Returns whether the same incarnation of one node handled both a request and its retry, and therefore
-    /// deduplicated the retry.
+    /// Returns whether a request and its retry were both handled by the same node, with no restart in
+    /// between. That node then applied the operation only once.
     fn was_deduplicated(&self, effects: &[&TrackedRequest]) -> bool {
         let [first, second] = effects else { return false };
         let (Some((node, _)), Some((second_node, end_us))) = (first.applied_at(), second.applied_at()) else {
@@ -41,9 +41,10 @@ impl Oracle {
             && !self.nodes().had_clock_fault(node, start_us, end_us)
     }
 
-    /// Returns the maximum number of a request's attempts that may have taken effect.
+    /// Returns how many times `request` may have been applied because of the client's automatic retries.
     ///
-    /// A client retries only on the same node, which forgets the idempotency key each time it restarts.
+    /// A client retries only on the same node. So each restart of that node, which erases its idempotency
+    /// keys, allows one more application.
     fn applied_attempts_max(&self, request: &TrackedRequest) -> usize {
         let until_us = request.completed_us.unwrap_or(u64::MAX);
         let restarts = match request.status {
@@ -55,7 +56,8 @@ impl Oracle {
         (1 + restarts).min(ATTEMPTS_MAX)
     }
 
-    /// Returns the minimum and maximum value of counter `n` on a replica that has all `required` writes.
+    /// Returns the lowest and highest value that the session's counter may have on a replica that has all
+    /// writes in `required`.
     pub(crate) fn counter_range(&self, session: SessionId, required: &BTreeSet<RequestId>) -> (i64, i64) {
         let mut counter_min = 0;
         let mut counter_max = 0;

@@ -1,8 +1,8 @@
-//! The plan of a run: everything that the seed determines before the run starts.
+//! The plan of a simulated run: everything that the random seed determines before the run starts.
 //!
 //! A plan is plain data that lists every operation and fault with its time. It can be printed, stored, shrunk
-//! by removing parts, and run at either level. Random choices during the run, such as latencies and message
-//! loss, come from generators that the plan seeds.
+//! by removing parts, and run at either simulation level. Random choices during the run, such as latencies
+//! and message loss, are derived from the plan's seed.
 
 mod fault;
 mod generate;
@@ -30,13 +30,14 @@ use serde::{Deserialize, Serialize};
 /// replaying a different run.
 pub const PLAN_VERSION: u32 = 4;
 
-/// The simulation level, which selects how much of the product runs.
+/// How much of the product a simulation runs: only the core logic, or whole nodes and clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Level {
-    /// Runs only the core logic on a discrete-event network, at thousands of seeds per minute.
+    /// Runs only the nodes' core logic, without gRPC or Raft, on a discrete-event network. This level
+    /// completes thousands of runs per minute.
     Core,
-    /// Runs whole nodes and the client library on turmoil.
+    /// Runs whole nodes and the client library on the `turmoil` network simulator.
     Full,
 }
 
@@ -59,13 +60,14 @@ pub struct Plan {
     pub version: u32,
     /// The seed for all random number generators of the run.
     pub seed: u64,
-    /// The simulation level at which the plan runs.
+    /// Whether the plan runs only the nodes' core logic, or whole nodes and clients.
     pub level: Level,
-    /// The name of the scenario that produced this plan, or `None` for a random plan.
+    /// The name of the predefined scenario that produced this plan, or `None` for a random plan.
     pub scenario: Option<String>,
     /// The initial cluster and its settings.
     pub shape: ClusterShape,
-    /// The duration of the chaos phase in milliseconds, counted from when the cluster is up.
+    /// The duration of the chaos phase, in which clients send requests and faults are injected, in
+    /// milliseconds. The phase begins once the cluster is up.
     pub chaos_ms: u64,
     /// The time limit for all replicas to converge after the faults end, in milliseconds.
     pub converge_ms_max: u64,
@@ -76,9 +78,10 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// Returns a node's `node.zone` setting, or an empty string if it has no zone.
+    /// Returns a node's availability zone (`node.zone`), or an empty string if it has none.
     ///
-    /// Only plans with a zone loss assign zones, so that all other plans test clusters without zones.
+    /// Nodes have zones only if the plan contains a `ZoneLoss` fault. All other plans test clusters without
+    /// zones.
     #[must_use]
     pub fn zone_name(&self, node: NodeId) -> String {
         let has_zones = self.faults.iter().any(|planned| planned.fault.class() == FaultClass::ZoneLoss);

@@ -23,17 +23,18 @@ pub enum Consistency {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Durability {
-    /// The write is synced after the response, within `sync_interval_ms`.
+    /// The write is synced to disk after the response, within `sync_interval_ms`.
     Buffered,
-    /// The write is synced before the response.
+    /// The write is synced to disk before the response.
     Synced,
 }
 
-/// Selects the causal token that a request presents.
+/// Selects the causal token that a request sends. The token makes the node wait until it has the writes that
+/// an earlier response reflected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum TokenChoice {
-    /// The request presents no token.
+    /// The request sends no causal token.
     None,
     /// The newest token that the sending client has received for the session.
     Own,
@@ -43,14 +44,15 @@ pub enum TokenChoice {
     Forged,
 }
 
-/// Selects the session ID that a request presents, among the IDs that clients have received for the session.
+/// Selects which of a session's IDs a request sends. A session has several IDs once a rotation has replaced
+/// its original ID.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum IdChoice {
-    /// The newest ID that has not yet been rejected as rotated.
+    /// The newest ID that no node has yet rejected as replaced.
     #[default]
     Newest,
-    /// The ID before the newest one, or the newest ID if the session has had only one.
+    /// The second newest ID, or the only ID if the session was never rotated.
     Before,
     /// The ID that the session was created with.
     First,
@@ -64,49 +66,50 @@ pub enum IdChoice {
 pub enum Action {
     /// Creates the session.
     Create,
-    /// Writes attribute `a{field}`.
+    /// Writes the session attribute named `a{field}`, such as `a0`.
     Set {
-        /// The number in the attribute's name.
+        /// Selects the attribute to write. For example, 0 selects `a0`.
         field: u8,
     },
-    /// Removes attribute `a{field}`.
+    /// Removes the session attribute named `a{field}`, such as `a0`.
     Remove {
-        /// The number in the attribute's name.
+        /// Selects the attribute to remove. For example, 0 selects `a0`.
         field: u8,
     },
-    /// Adds to counter `n`.
+    /// Adds `amount` to the session's only counter, which is named `n`.
     Add {
         /// The amount to add, which may be negative.
         amount: i32,
     },
-    /// Adds member `m{member}` to set `s`.
+    /// Adds the member `m{member}` to the session's only set, which is named `s`.
     AddMember {
-        /// The number in the member's name.
+        /// Selects the set member to add. For example, 0 selects `m0`.
         member: u8,
     },
-    /// Removes member `m{member}` from set `s`.
+    /// Removes the member `m{member}` from the session's only set, which is named `s`.
     RemoveMember {
-        /// The number in the member's name.
+        /// Selects the set member to remove. For example, 0 selects `m0`.
         member: u8,
     },
-    /// Logs principal `p{principal}` in to the session.
+    /// Logs the user (principal) named `p{principal}` in to the session.
     Login {
-        /// The number in the principal's name.
+        /// Selects the user who logs in. For example, 0 selects `p0`.
         principal: u8,
     },
-    /// Performs a global logout of principal `p{principal}`. The operation's session is ignored.
+    /// Ends all sessions of the user (principal) named `p{principal}`. The operation's `session` field is
+    /// ignored.
     LogOutEverywhere {
-        /// The number in the principal's name.
+        /// Selects the user to log out. For example, 0 selects `p0`.
         principal: u8,
     },
-    /// Performs a namespace logout, which ends all sessions. The operation's session is ignored.
+    /// Ends all sessions of the namespace. The operation's `session` field is ignored.
     EndNamespace,
-    /// Extends the session's idle deadline.
+    /// Marks the session as in use, which restarts its idle timeout.
     Touch,
     /// Replaces the session's ID with a new one.
     Rotate {
-        /// The grace period during which the old ID is still accepted, in milliseconds. With 0, it is
-        /// rejected immediately.
+        /// How long the old ID is still accepted, in milliseconds. If this is 0, the old ID is rejected
+        /// immediately.
         grace_ms: u32,
     },
     /// Revokes the session.
@@ -122,11 +125,12 @@ pub enum Action {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct PlannedOperation {
-    /// The scheduled start time, in milliseconds from the start of the chaos phase.
+    /// The scheduled start time, in milliseconds after the workload and fault injection begin.
     pub at_ms: u64,
     /// The index of the client that sends the request.
     pub client: u16,
-    /// The target session. The operation is skipped unless the session is known to have been created.
+    /// The target session. Unless the operation creates the session, it is skipped if no create request is
+    /// known to have succeeded.
     pub session: SessionId,
     /// The action to perform.
     pub action: Action,
@@ -134,9 +138,10 @@ pub struct PlannedOperation {
     pub consistency: Consistency,
     /// The durability of a write. Reads ignore it.
     pub durability: Durability,
-    /// The causal token to present, which determines the writes that the request must see.
+    /// Selects the causal token to send, which determines the earlier writes that the request must see.
     pub token: TokenChoice,
-    /// The session ID to present. It is ignored for creates, global logouts and namespace logouts.
+    /// Selects which of the session's IDs the request sends. It is ignored for creates, global logouts and
+    /// namespace logouts.
     #[serde(default)]
     pub shows: IdChoice,
     /// Whether the client sends the request a second time with the same idempotency key, regardless of the
@@ -153,13 +158,14 @@ impl Action {
         self != Self::Read
     }
 
-    /// Returns whether the action applies to the operation's session. Global and namespace logouts do not.
+    /// Returns whether the action applies to a single session. That is true of all actions except global and
+    /// namespace logouts.
     #[must_use]
     pub fn targets_session(self) -> bool {
         !matches!(self, Self::LogOutEverywhere { .. } | Self::EndNamespace)
     }
 
-    /// Returns whether the action looks up an existing session by presenting one of its IDs.
+    /// Returns whether the action sends the ID of an existing session.
     #[must_use]
     pub fn presents_id(self) -> bool {
         self != Self::Create && self.targets_session()
@@ -169,13 +175,14 @@ impl Action {
 /// The name of the attribute that every session is created with. No later operation changes it.
 pub const INITIAL_ATTRIBUTE: &str = "born";
 
-/// Returns the unique value that the operation with this plan index writes.
+/// Returns the unique value that an operation writes, given its index in the plan's operations.
 #[must_use]
 pub fn value_written_by(operation: usize) -> String {
     format!("v{operation}")
 }
 
-/// Returns the plan index of the operation that wrote `value`, or `None` if the value has another format.
+/// Returns the index of the planned operation that wrote `value`, or `None` if no planned operation writes
+/// values in this format.
 #[must_use]
 pub fn operation_that_wrote(value: &[u8]) -> Option<usize> {
     std::str::from_utf8(value).ok()?.strip_prefix('v')?.parse().ok()

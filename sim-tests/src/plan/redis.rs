@@ -13,11 +13,12 @@ pub enum KeyKind {
     Counter,
     /// A lock with a TTL.
     Lock,
-    /// Two keys that each transfer atomically overwrites with its request ID.
+    /// Two keys that are always overwritten together, atomically and with the same value.
     Pair,
-    /// An Express session: the logout rule is `never`.
+    /// An Express session. Once deleted, the key can never be written again (the `never` logout rule).
     ExpressSession,
-    /// A PHP session: the logout rule is `if_seen_absent`.
+    /// A PHP session. A client that read the key before it was deleted cannot write it again (the
+    /// `if_seen_absent` logout rule).
     PhpSession,
 }
 
@@ -32,14 +33,15 @@ pub struct Key {
     pub number: u64,
 }
 
-/// The number of distinct fields in a hash or members in a set. Each is called a slot, and slots are numbered
-/// from 0.
+/// The number of distinct fields in each hash, and of distinct members in each set. These fields and members
+/// are called slots, and are numbered from 0.
 pub const SLOT_COUNT: u8 = 3;
 
-/// A command, transaction or script on one [`Key`]. A request that stores a value stores its own ID.
+/// A Redis command, transaction or script on one [`WorkloadKey`]. Every write uses its request ID as the
+/// value, so a value identifies its writer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Command {
-    /// `GET`, `HGETALL`, `SMEMBERS` or `MGET`.
+    /// Reads the key with `GET`, `HGETALL`, `SMEMBERS` or `MGET`, depending on the key's kind.
     Read,
     /// `SET`, with a TTL in milliseconds if one is given.
     Set(Option<u64>),
@@ -51,22 +53,23 @@ pub enum Command {
     GetDel,
     /// `DEL` of the whole key.
     Delete,
-    /// `HSET` of the hash field, or `SADD` of the set member, with this number.
+    /// Writes the hash field (`HSET`) or adds the set member (`SADD`) that has the given number.
     PutSlot(u8),
-    /// `HDEL` of the hash field, or `SREM` of the set member, with this number.
+    /// Removes the hash field (`HDEL`) or the set member (`SREM`) that has the given number.
     RemoveSlot(u8),
     /// `INCR` of a counter.
     Increment,
-    /// A script that deletes a lock if the request with this ID holds it.
+    /// Runs a script that deletes a lock, but only if the request with the given ID acquired it.
     ReleaseLock(usize),
-    /// `GETSET` of both keys of a pair, in a `MULTI` transaction.
+    /// Overwrites both keys of a key pair with `GETSET`, in one `MULTI` transaction.
     TransferInMulti,
-    /// `GETSET` of both keys of a pair, in a script.
+    /// Overwrites both keys of a key pair with `GETSET`, in one script.
     TransferInScript,
-    /// `WATCH` and `MGET` of both keys of a pair.
+    /// Starts an optimistic transaction on a key pair: watches both keys with `WATCH`, and reads them with
+    /// `MGET`.
     Watch,
-    /// `SET` of both keys of a pair in a `MULTI` transaction, after the [`Command::Watch`] request with this
-    /// ID.
+    /// Completes an optimistic transaction by overwriting both keys of a key pair in one `MULTI` block. The
+    /// value is the ID of the preceding [`WorkloadCommand::WatchPair`] request.
     Commit(usize),
 }
 
@@ -75,22 +78,23 @@ pub enum Command {
 pub enum ClientTask {
     /// Sends all commands before it reads a reply.
     Pipeline(Vec<(Key, Command)>),
-    /// Acquires a lock, and releases it after this many milliseconds.
+    /// Acquires a lock, and releases it after the given number of milliseconds.
     Lock(Key, u64),
-    /// Overwrites both keys of a pair in an optimistic transaction that uses `WATCH`.
+    /// Overwrites both keys of a key pair, in an optimistic transaction that uses `WATCH`.
     Transfer(Key),
-    /// A web request: reads a session, and saves it after this many milliseconds.
+    /// Simulates a web request, which reads a session and saves it after the given number of milliseconds.
     WebRequest(Key, u64),
 }
 
 /// A client task together with its start time and target node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ScheduledTask {
-    /// The start time, in milliseconds from the start of the chaos phase.
+    /// The start time, in milliseconds after the workload and fault injection begin.
     pub at_ms: u64,
     /// The index of the client's region.
     pub region: usize,
-    /// Selects the target among the region's nodes that are running at the start time.
+    /// Selects the node to connect to. It is an index into the region's running nodes, taken modulo their
+    /// number.
     pub node_selector: usize,
     /// The work that the client performs.
     pub task: ClientTask,

@@ -1,4 +1,4 @@
-//! The cluster that a run starts with.
+//! The topology and settings of the cluster that a simulated run starts with.
 
 use std::fmt;
 
@@ -12,7 +12,8 @@ use serde::{Deserialize, Serialize};
 #[serde(transparent)]
 pub struct NodeId(pub u16);
 
-/// A session's index in the plan. Nodes never see this number.
+/// Identifies a session in the simulator by its index in the plan. It is not the secret session ID that
+/// clients send to nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct SessionId(pub u32);
@@ -67,56 +68,62 @@ pub struct ClusterShape {
     pub wan: LatencyRange,
     /// The number of sessions that the planned operations use.
     pub sessions: u32,
-    /// The number of clients. Client `c` is in region `c % regions`.
+    /// The number of simulated clients. They are assigned to the regions round-robin.
     pub clients: u16,
     /// The idle timeout of sessions, in milliseconds.
     pub idle_timeout_ms: u64,
     /// The absolute timeout of sessions, in milliseconds.
     pub absolute_timeout_ms: u64,
-    /// The offset of each initial node's wall clock from true time, in milliseconds. It is at most half of
-    /// `clock_offset_ms_max` in either direction. Nodes that are added later have no offset.
+    /// The offset of each initial node's wall clock from true time, in milliseconds. Each offset is at most
+    /// half of `clock_offset_ms_max` in either direction. Nodes that join later have no offset.
     pub clock_offsets_ms: Vec<i64>,
     /// The maximum permitted offset between two nodes' clocks, in milliseconds.
     pub clock_offset_ms_max: u64,
-    /// The nodes' `engine.sync_interval_ms` setting.
+    /// The interval at which nodes sync buffered writes to disk, in milliseconds (`engine.sync_interval_ms`).
     pub sync_interval_ms: u64,
-    /// The nodes' `engine.checkpoint_interval_ms` setting.
+    /// The interval at which nodes write changed records from memory to the database, in milliseconds
+    /// (`engine.checkpoint_interval_ms`).
     pub checkpoint_interval_ms: u64,
-    /// The nodes' `engine.sweep_interval_ms` setting.
+    /// The interval at which nodes scan for expired sessions, in milliseconds (`engine.sweep_interval_ms`).
     pub sweep_interval_ms: u64,
-    /// The nodes' `engine.removal_margin_ms` setting.
+    /// How long nodes keep an expired session's data before they delete it, in milliseconds
+    /// (`engine.removal_margin_ms`).
     pub removal_margin_ms: u64,
-    /// The nodes' `engine.log_disk_bytes_max` setting, which limits how long an outage the replication log
-    /// can cover.
+    /// The size limit of each node's replication log on disk (`engine.log_disk_bytes_max`). It limits how
+    /// long a peer can be down and still catch up from the log.
     pub log_disk_bytes_max: u64,
-    /// The nodes' `engine.block_bytes_max` setting.
+    /// The size at which a node closes a block of its replication log and starts a new one
+    /// (`engine.block_bytes_max`).
     pub block_bytes_max: usize,
-    /// The nodes' `engine.cache_bytes_max` setting. Small values force reads to go to disk.
+    /// The size limit of each node's in-memory record cache (`engine.cache_bytes_max`). Small values force
+    /// reads to go to disk.
     pub cache_bytes_max: usize,
-    /// The nodes' `replication.buffer_bytes_max` setting.
+    /// The maximum number of bytes that a node buffers for one peer (`replication.buffer_bytes_max`).
     pub buffer_bytes_max: usize,
     /// The fsync latency of a healthy disk, in microseconds.
     pub sync_us: LatencyRange,
-    /// Overrides the nodes' `membership.snapshot_entries` setting. Small values truncate the Raft log early.
+    /// If set, the number of Raft log entries between snapshots (`membership.snapshot_entries`). Small values
+    /// truncate the Raft log early.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub snapshot_entries: Option<u64>,
-    /// Overrides the nodes' `replication.transfer_chunk_bytes_max` setting. Small values make transfers slow.
+    /// If set, the chunk size for copying records between replicas (`replication.transfer_chunk_bytes_max`).
+    /// Small values make these transfers slow.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub transfer_chunk_bytes_max: Option<usize>,
-    /// The policy's limit on live sessions per principal, or `None` for no limit.
+    /// The maximum number of live sessions per user (principal), or `None` for no limit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sessions_max: Option<u64>,
-    /// Whether the first node bootstraps the cluster with `bootstrap = true` and no seeds, as in older
-    /// configurations. Otherwise, all nodes name it as their `founder` and use the same seeds.
+    /// Whether the first node creates the cluster on its own, with `bootstrap = true` and no seed nodes. If
+    /// `false`, all nodes have the same seed list, and name the first node in their `founder` setting.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_founder_alone: bool,
-    /// The number of browsers per region whose applications store sessions over the Redis protocol. Only the
-    /// full level simulates them.
+    /// The number of simulated web users per region whose sessions are stored over the Redis protocol. They
+    /// exist only in simulations that run whole nodes.
     #[serde(default, skip_serializing_if = "is_none")]
     pub redis_browsers: u16,
 }
 
-/// Returns whether a plan has no Redis browsers, in which case serialization omits the field.
+/// Returns whether the count `browsers` is zero. Serialization then omits the `redis_browsers` field.
 fn is_none(browsers: &u16) -> bool {
     *browsers == 0
 }
@@ -161,8 +168,8 @@ impl ClusterShape {
             .collect()
     }
 
-    /// Returns the value for `replication.release_after_ms`. It exceeds the time that a healthy node needs to
-    /// persist everything it has in memory.
+    /// Returns how long a node keeps a partition that has moved away (`replication.release_after_ms`). The
+    /// value is long enough for a healthy new replica to write the partition to disk.
     #[must_use]
     pub fn release_after_ms(&self) -> u64 {
         self.checkpoint_interval_ms + self.sync_interval_ms + 1_000

@@ -18,7 +18,7 @@ pub fn format_event_line(at_us: u64, event: &RunEvent, plan: &Plan, names: &Clus
     format!("{:>12.6}  {text}", at_us as f64 / 1e6)
 }
 
-/// Describes an event, without its time.
+/// Describes a simulation event in one line of text, without its time.
 pub(crate) fn describe_event(happening: &RunEvent, plan: &Plan, names: &ClusterNames) -> String {
     let node = |id: &NodeId| names.node_name(*id);
     match happening {
@@ -126,7 +126,7 @@ fn describe_fault_by_index(fault: usize, class: FaultClass, plan: &Plan, names: 
     planned.map_or_else(|| class.name().to_owned(), |planned| super::describe_fault(&planned.fault, names))
 }
 
-/// Returns the display name of a phase.
+/// Returns the display name of a phase of a simulation run, such as `chaos` or `heal`.
 pub(crate) fn phase_name(phase: Phase) -> &'static str {
     match phase {
         Phase::Chaos => "chaos",

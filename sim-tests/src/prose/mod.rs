@@ -42,7 +42,8 @@ pub fn pluralize(number: impl Into<u64>, noun: &str) -> String {
     format!("{number} {noun}{plural}")
 }
 
-/// Returns a note that `runs` runs ended early because of deferred writes, or `None` if `runs` is zero.
+/// Returns a sentence saying that `run_count` runs ended early, because a clock fault made nodes hold back
+/// writes with future timestamps. Returns `None` if `run_count` is zero.
 #[must_use]
 pub fn ended_early_note(runs: u64) -> Option<String> {
     let ended = pluralize(runs, "run");

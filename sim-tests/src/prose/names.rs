@@ -2,8 +2,8 @@
 
 use crate::plan::{ClusterShape, NodeId};
 
-/// The display names of a cluster's nodes and regions. The second node of region `eu` is `eu-2`. A node that
-/// a fault adds is known by its number, such as `node 9`.
+/// The display names of a cluster's nodes and regions. For example, the second node of region `eu` is `eu-2`.
+/// A node that joins during the run is named by its number instead, such as `node 9`.
 #[derive(Clone, Debug)]
 pub struct ClusterNames {
     nodes: Vec<String>,
@@ -11,7 +11,7 @@ pub struct ClusterNames {
 }
 
 impl ClusterNames {
-    /// Derives the node and region names from a cluster's shape.
+    /// Derives the node and region names from the simulated cluster's topology.
     #[must_use]
     pub fn new(shape: &ClusterShape) -> Self {
         let numbered =
@@ -24,7 +24,7 @@ impl ClusterNames {
         }
     }
 
-    /// Returns a node's name, or `node N` if the node is not one of the initial nodes.
+    /// Returns a node's name, such as `eu-2`. For a node that joined during the run, returns `node N`.
     #[must_use]
     pub fn node_name(&self, id: NodeId) -> String {
         self.nodes.get(usize::from(id.0)).cloned().unwrap_or_else(|| id.to_string())
@@ -57,7 +57,7 @@ impl ClusterNames {
         u16::try_from(index).ok()
     }
 
-    /// Returns the names of all initial nodes, ordered by node ID.
+    /// Returns the names of the nodes that the cluster starts with, ordered by node ID.
     #[must_use]
     pub fn all_nodes(&self) -> &[String] {
         &self.nodes

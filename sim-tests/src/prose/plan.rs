@@ -88,7 +88,7 @@ fn describe_workload(plan: &Plan) -> String {
     )
 }
 
-/// Returns the name of an action, without its parameters.
+/// Returns the name of a request's action, such as `set`, without its parameters.
 fn action_name(action: Action) -> &'static str {
     match action {
         Action::Create => "create",

@@ -3,8 +3,8 @@
 use super::format_duration_ms;
 use crate::plan::{Action, Consistency, Durability, IdChoice, PlannedOperation, TokenChoice};
 
-/// Describes a request with its client and all of its options. `planned` is `None` for requests of the
-/// liveness phase, which are not in the plan.
+/// Describes a request with its client and all of its options. `planned` is `None` for a liveness check,
+/// which the simulator sends after the faults end.
 pub(crate) fn describe_request(number: usize, is_retry: bool, planned: Option<&PlannedOperation>) -> String {
     let named = request_label(number, is_retry);
     planned.map_or_else(
@@ -48,7 +48,7 @@ fn describe_operation(planned: &PlannedOperation) -> String {
     }
 }
 
-/// Describes an action with its parameters, such as `set a1`.
+/// Describes a request's action with its parameters, such as `set a1` for a write to attribute 1.
 pub(crate) fn describe_action(action: Action) -> String {
     match action {
         Action::Create => "create".into(),
@@ -80,7 +80,8 @@ pub(crate) fn consistency_name(consistency: Consistency) -> &'static str {
     }
 }
 
-/// Returns the display name of a write's durability, or `None` for a read.
+/// Returns `buffered` or `synced` for a write, depending on when it is synced to disk. Returns `None` for a
+/// read.
 pub(crate) fn durability_name(planned: &PlannedOperation) -> Option<&'static str> {
     planned.action.is_write().then_some(match planned.durability {
         Durability::Buffered => "buffered",
@@ -88,7 +89,7 @@ pub(crate) fn durability_name(planned: &PlannedOperation) -> Option<&'static str
     })
 }
 
-/// Returns the display name of a request's choice of causal token.
+/// Returns a one-word label for the causal token that a request carries: `none`, `own`, `newest` or `forged`.
 pub(crate) fn token_choice_name(token: TokenChoice) -> &'static str {
     match token {
         TokenChoice::None => "none",

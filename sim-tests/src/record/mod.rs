@@ -1,7 +1,7 @@
 //! Records the events of a run.
 //!
-//! Each event is added to the trace hash and immediately checked against the invariants. The events
-//! themselves are kept only on request.
+//! Each event is immediately checked against the invariants, and added to a hash that shows whether two runs
+//! were identical (the trace hash). The events themselves are kept only on request.
 
 mod event;
 mod redis;
@@ -22,13 +22,13 @@ use xxhash_rust::xxh3::Xxh3;
 use crate::invariants::InvariantChecker;
 use crate::plan::Plan;
 
-/// The true time at the start of every run, in milliseconds since the Unix epoch (2026-01-01T00:00:00Z). It
-/// makes timestamps and deadlines look realistic.
+/// The simulated time at which every run starts, in milliseconds since the Unix epoch (2026-01-01T00:00:00Z).
+/// A recent date makes timestamps and deadlines look realistic.
 pub const START_UNIX_MS: u64 = 1_767_225_600_000;
 
-/// Hashes and checks the events of one run.
+/// Checks the events of one run against the invariants, and hashes them so that two runs can be compared.
 ///
-/// Both simulation levels use this recorder, so they share the same oracle and invariants.
+/// Both simulation levels use this recorder, so they share the same checks.
 pub struct Recorder {
     trace_hasher: Xxh3,
     checker: InvariantChecker,
@@ -55,9 +55,9 @@ impl Recorder {
         }
     }
 
-    /// Records an event that occurred `at_us` microseconds of true time after the start of the run.
+    /// Records an event that occurred `at_us` simulated microseconds after the start of the run.
     ///
-    /// Returns false once an invariant has been violated, in which case the run can stop.
+    /// Returns `false` once an invariant has been violated, in which case the run can stop.
     pub fn record(&mut self, at_us: u64, event: RunEvent) -> bool {
         (at_us, &event).hash(&mut self.trace_hasher);
         self.event_count += 1;
@@ -72,8 +72,8 @@ impl Recorder {
         self.violation.is_none()
     }
 
-    /// Adds a low-level detail, such as a sent message or a random number, to the trace hash. The detail is
-    /// not checked against the invariants.
+    /// Adds a low-level detail, such as a sent message or a random number, to the hash that shows whether two
+    /// runs were identical. The detail is not checked against the invariants.
     pub fn trace(&mut self, at_us: u64, detail: &impl Hash) {
         (at_us, detail).hash(&mut self.trace_hasher);
     }

@@ -35,7 +35,8 @@ pub enum RedisReply {
     Integer(i64),
     /// An array of nested replies.
     Array(Vec<RedisReply>),
-    /// An error reply, a timeout or a closed connection: the request may take effect at any later time.
+    /// The request ended with an error reply, a timeout or a closed connection. It may still take effect at
+    /// any later time.
     Failed(String),
 }
 
@@ -44,8 +45,8 @@ pub enum RedisReply {
 pub struct RedisCounts {
     /// The number of requests that got a reply other than an error.
     pub acknowledged: u64,
-    /// The number of acknowledged requests that ran while their region had to behave like a single Redis
-    /// server.
+    /// The number of acknowledged requests to which all guarantees applied, because no fault exempted their
+    /// region from behaving like a single Redis server.
     pub non_exempt: u64,
     /// The number of requests with an unknown outcome.
     pub unknown: u64,

@@ -10,8 +10,8 @@ use super::{Recorder, RunEvent, RunOutcome};
 
 /// A cloneable handle to a run's recorder, for use by all simulated hosts.
 ///
-/// Hosts run one after another, and each runs through the same tick. All events within a tick are recorded
-/// with the tick's start time, so recorded time never goes backward.
+/// In each simulation step, the hosts run one after another through the same interval of simulated time. All
+/// events of a step are recorded with the step's start time, so that recorded time never goes backward.
 #[derive(Clone)]
 pub(crate) struct SharedRecorder {
     recorder: Arc<Mutex<Option<Recorder>>>,
@@ -23,7 +23,7 @@ impl SharedRecorder {
         Self { recorder: Arc::new(Mutex::new(Some(recorder))), now_us: Arc::default() }
     }
 
-    /// Returns the start time of the current tick, in microseconds since the start of the simulation.
+    /// Returns the start time of the current simulation step, in microseconds since the start of the run.
     pub(crate) fn now_us(&self) -> u64 {
         self.now_us.load(Ordering::Relaxed)
     }
@@ -32,14 +32,15 @@ impl SharedRecorder {
         self.now_us.store(now_us, Ordering::Relaxed);
     }
 
-    /// Records an event at the current tick. Does nothing once the recording has finished.
+    /// Records an event at the current simulated time. Does nothing once the recording has finished.
     pub(crate) fn record(&self, event: RunEvent) {
         if let Some(recorder) = self.recorder.lock().as_mut() {
             recorder.record(self.now_us(), event);
         }
     }
 
-    /// Adds a low-level detail to the trace hash, without checking it against the invariants.
+    /// Adds a low-level detail to the hash that shows whether two runs were identical. The detail is not
+    /// checked against the invariants.
     pub(crate) fn trace(&self, detail: &impl Hash) {
         if let Some(recorder) = self.recorder.lock().as_mut() {
             recorder.trace(self.now_us(), detail);

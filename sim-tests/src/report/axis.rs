@@ -6,11 +6,11 @@ use super::time::{TimeScale, format_time_us};
 use crate::prose::phase_name;
 use crate::record::{Phase, RunEvent, RunOutcome};
 
-/// The approximate number of major ticks that fit on the axis.
+/// The approximate number of major tick marks to draw on the time axis.
 const MAJOR_TICKS_TARGET: u64 = 10;
 const MARKER_ROW_HEIGHT_PX: u32 = 17;
 
-/// A phase of the run, with its start and end times.
+/// A phase of the run, such as fault injection or recovery, with its start and end times.
 struct PhaseSpan {
     phase: Phase,
     span_us: (u64, u64),
@@ -28,7 +28,8 @@ fn phase_spans(outcome: &RunOutcome) -> Vec<PhaseSpan> {
     spans
 }
 
-/// Draws the phase labels, the violation label if there is one, and the tick marks below them.
+/// Draws the time axis: the names of the run's phases, a label at the time of any invariant violation, and
+/// the tick marks.
 pub(super) fn draw(canvas: &mut Canvas, outcome: &RunOutcome) {
     let mut markers: Vec<(u64, &str, String)> = Vec::new();
     for PhaseSpan { phase, span_us } in phase_spans(outcome) {
@@ -104,7 +105,8 @@ fn draw_ticks(canvas: &mut Canvas) {
     }
 }
 
-/// Returns the interval between major ticks in microseconds, and the number of subdivisions per interval.
+/// Returns the time between the axis's major tick marks in microseconds, and the number of minor subdivisions
+/// between two marks.
 ///
 /// Intervals below a minute are 1, 2 or 5 times a power of ten. Longer intervals are round numbers of minutes
 /// or hours.
@@ -150,7 +152,7 @@ fn tick_label(at_us: u64, step_us: u64) -> String {
     }
 }
 
-/// Returns the SVG that shades the background of each phase over the timeline's full height.
+/// Returns the SVG that shades the timeline's background differently for each phase of the run.
 pub(super) fn render_phase_shading(outcome: &RunOutcome, scale: TimeScale, height: u32) -> String {
     let mut svg = String::new();
     for PhaseSpan { phase, span_us } in phase_spans(outcome) {
@@ -165,7 +167,8 @@ pub(super) fn render_phase_shading(outcome: &RunOutcome, scale: TimeScale, heigh
     svg
 }
 
-/// Returns the SVG for a vertical line at the time of the violation, or an empty string if the run passed.
+/// Returns the SVG for a vertical line at the time of the invariant violation, or an empty string if the run
+/// passed.
 pub(super) fn render_violation_line(outcome: &RunOutcome, scale: TimeScale, height: u32) -> String {
     outcome.violation.as_ref().map_or_else(String::new, |violation| {
         let x = scale.x_percent(violation.at_us);

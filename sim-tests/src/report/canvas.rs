@@ -6,12 +6,12 @@ use std::fmt::Display;
 use super::escape::{HtmlEscaped, truncate_with_ellipsis};
 use super::time::TimeScale;
 
-/// The width of the label column, in pixels.
+/// The width of the column of row labels to the left of the timeline, in pixels.
 pub(super) const LABEL_COLUMN_WIDTH_PX: u32 = 236;
-/// The number of characters that fit in the label column.
+/// The number of characters that fit in a row label. Longer labels are truncated.
 const LABEL_CHARS_MAX: usize = 35;
 
-/// A timeline drawing that is built from top to bottom.
+/// The SVG drawing of the timeline, which is built row by row from top to bottom.
 pub(super) struct Canvas {
     /// The mapping from simulated time to horizontal position.
     pub(super) scale: TimeScale,
@@ -30,7 +30,7 @@ impl Canvas {
         self.next_row_y
     }
 
-    /// Returns the SVG markup of the label column and of the chart.
+    /// Returns two pieces of SVG markup: the column of row labels, and the chart.
     pub(super) fn into_svg(self) -> (String, String) {
         (self.labels_svg, self.chart_svg)
     }
@@ -74,7 +74,8 @@ impl Canvas {
         top
     }
 
-    /// Draws a bar over a time span. The bar's text is drawn only if it fits.
+    /// Draws a horizontal bar that covers a time span. The bar's text is drawn only if it fits inside the
+    /// bar.
     pub(super) fn draw_bar(
         &mut self,
         (from_us, to_us): (u64, u64),
@@ -122,7 +123,7 @@ pub(super) struct RowLabel<'a> {
     pub(super) secondary_text: &'a str,
     /// The text shown on hover. If it is empty, `text` is shown instead.
     pub(super) tooltip: &'a str,
-    /// Whether to emphasize the label, because the row is involved in the violation.
+    /// Whether to emphasize the label, because the row is involved in the run's invariant violation.
     pub(super) is_highlighted: bool,
 }
 

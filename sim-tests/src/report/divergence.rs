@@ -1,4 +1,5 @@
-//! Computes how many distinct digests the replicas of each partition had over time.
+//! Computes how far the replicas of each partition diverged over time, as the number of distinct digests
+//! (content hashes) among them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,16 +7,18 @@ use super::time::{TimeScale, format_time_us};
 use crate::plan::NodeId;
 use crate::record::{NodeState, RunEvent, RunOutcome};
 
-/// The maximum number of cells in the heat map, which keeps the page small.
+/// The maximum number of cells in the heat map of replica divergence. The limit keeps the HTML page small.
 const CELLS_MAX: usize = 12_000;
 const COLUMNS_MAX: usize = 480;
 
-/// The highest number of distinct digests that each partition had during a time span.
+/// One time span in the heat map of replica divergence. For each partition, it holds the highest number of
+/// different versions that its replicas had.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct DivergenceColumn {
     pub(super) from_us: u64,
     pub(super) to_us: u64,
-    /// The number of distinct digests, indexed by partition.
+    /// The number of distinct digests (content hashes) among a partition's replicas, indexed by partition. A
+    /// count of 1 means that the replicas agree.
     pub(super) digest_counts: Vec<u8>,
 }
 
@@ -25,7 +28,8 @@ impl DivergenceColumn {
         self.digest_counts.iter().filter(|count| **count > 1).count()
     }
 
-    /// Returns the tooltip text, which gives the time span and the extent of the divergence.
+    /// Returns the tooltip text, which gives the time span and the number of partitions whose replicas
+    /// differ.
     pub(super) fn tooltip(&self) -> String {
         let from = format_time_us(self.from_us);
         let to = format_time_us(self.to_us);
@@ -43,8 +47,8 @@ impl DivergenceColumn {
     }
 }
 
-/// Builds the divergence columns from a run's node samples, and merges adjacent columns that are equal. Only
-/// the latest digests of running nodes are compared.
+/// Builds the columns of the divergence heat map from the digests (content hashes) that nodes reported during
+/// a run. Compares only the latest digests of running nodes, and merges adjacent columns that are equal.
 pub(super) fn collect_columns(
     outcome: &RunOutcome,
     partitions: usize,
@@ -81,8 +85,8 @@ pub(super) fn collect_columns(
     columns
 }
 
-/// Updates the latest digests and the set of stopped nodes. Returns whether the event stored or removed a
-/// node's digests.
+/// Updates each node's latest digests (content hashes) and the set of stopped nodes from one event. Returns
+/// whether the event stored or removed a node's digests.
 fn apply_event<'a>(
     event: &'a RunEvent,
     latest_digests: &mut BTreeMap<NodeId, &'a BTreeMap<u16, u128>>,
@@ -121,8 +125,8 @@ fn count_distinct_digests(
     digest_sets.iter().map(|digest_sets| u8::try_from(digest_sets.len()).unwrap_or(u8::MAX)).collect()
 }
 
-/// Appends a column, or extends the last column if its counts are equal or it is too narrow to display
-/// separately. A merged column keeps the higher count of each partition.
+/// Appends a column to the heat map. Extends the last column instead if it has the same counts, or if it is
+/// too narrow to display separately. A merged column keeps the higher count for each partition.
 fn append_or_merge_column(
     columns: &mut Vec<DivergenceColumn>,
     at_us: u64,

@@ -7,8 +7,8 @@ use crate::record::RunOutcome;
 
 const SUMMARY_HEIGHT_PX: u32 = 34;
 
-/// Draws a bar chart of the number of diverged partitions, and below it a heat map with one line per
-/// partition.
+/// Draws a bar chart of the number of partitions whose replicas differ. Below it, draws a heat map with one
+/// row per partition.
 pub(super) fn draw(canvas: &mut Canvas, plan: &Plan, outcome: &RunOutcome) {
     let partitions = plan.shape.partition_count as usize;
     let columns = collect_columns(outcome, partitions, canvas.scale);
@@ -54,8 +54,8 @@ fn draw_summary(canvas: &mut Canvas, columns: &[DivergenceColumn], partitions: u
     }
 }
 
-/// Draws the heat map as a nested SVG that stretches with the timeline. It has one path per number of
-/// distinct digests.
+/// Draws the heat map of replica divergence as a nested SVG that stretches with the timeline. All cells of
+/// one color form a single SVG path.
 fn draw_heat_map(canvas: &mut Canvas, columns: &[DivergenceColumn], partitions: usize) {
     let row_px = u32::try_from(160 / partitions.max(1)).unwrap_or(1).clamp(2, 10);
     let height = row_px * u32::try_from(partitions).unwrap_or(1);
@@ -74,7 +74,8 @@ fn draw_heat_map(canvas: &mut Canvas, columns: &[DivergenceColumn], partitions: 
     canvas.push_svg("</svg>");
 }
 
-/// Returns the SVG path data for all cells with `digest_count` distinct digests, where 4 means 4 or more.
+/// Returns the SVG path data for all heat map cells in which a partition's replicas had `digest_count`
+/// different versions. A `digest_count` of 4 selects cells with 4 or more.
 fn heat_map_path(canvas: &Canvas, columns: &[DivergenceColumn], digest_count: u8) -> String {
     let mut path = String::new();
     let partitions = columns.first().map_or(0, |column| column.digest_counts.len());

@@ -1,15 +1,17 @@
-//! The parts of a report that differ for drills: the heading, the summary of all runs, and the time origin.
+//! The parts of an HTML report that are specific to drills (user-defined outages): the heading, the summary
+//! of all runs, and where time 0 is.
 
 use super::escape::HtmlEscaped;
 use crate::plan::Plan;
 use crate::record::{Phase, RunEvent, RunOutcome};
 
-/// The name and the overall verdict of a drill, for display in its report.
+/// The name of a drill (a user-defined outage) and the combined results of its runs, for display in its HTML
+/// report.
 #[derive(Clone, Copy, Debug)]
 pub struct DrillSummary<'a> {
     /// The drill's name, as set in its file.
     pub name: &'a str,
-    /// The combined results of all runs, in the lines that the CLI prints.
+    /// The combined results of all runs, as the same lines of text that the CLI prints.
     pub verdict_lines: &'a [String],
 }
 
@@ -21,7 +23,7 @@ impl DrillSummary<'_> {
     }
 }
 
-/// Returns the page's heading and the small line above it.
+/// Returns the page's heading, and the small caption that is shown above the heading.
 pub(super) fn heading_and_kicker(plan: &Plan, drill: Option<&DrillSummary<'_>>) -> (String, String) {
     let seed = format!("Seed {}", plan.seed);
     match drill {

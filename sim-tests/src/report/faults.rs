@@ -15,7 +15,7 @@ pub(super) struct FaultHistory<'a> {
     /// The fault's index in the plan.
     pub(super) index: usize,
     pub(super) class: FaultClass,
-    /// The planned fault, or `None` if the plan has no fault with this index.
+    /// The fault's parameters from the plan, or `None` if the fault was not planned.
     pub(super) fault: Option<&'a Fault>,
     pub(super) started_us: Option<u64>,
     first_effect_us: Option<u64>,
@@ -29,7 +29,7 @@ impl FaultHistory<'_> {
         self.started_us.map(|began_us| (began_us, self.ended_us.unwrap_or(end_us)))
     }
 
-    /// Returns a short label that consists of the fault's index and class.
+    /// Returns a short label that consists of the fault's index in the plan and the name of its kind.
     pub(super) fn label(&self) -> String {
         format!("#{} {}", self.index, self.class.name())
     }
@@ -58,7 +58,8 @@ impl FaultHistory<'_> {
     }
 }
 
-/// Returns the history of every planned fault, and of any other fault that appears in the timeline.
+/// Returns the start, first effect and end of every planned fault, and of any unplanned fault that appears in
+/// the run's events.
 pub(super) fn collect_histories<'a>(plan: &'a Plan, outcome: &RunOutcome) -> Vec<FaultHistory<'a>> {
     let planned = plan.faults.iter().enumerate();
     let mut histories: BTreeMap<usize, FaultHistory<'a>> = planned

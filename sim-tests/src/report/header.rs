@@ -1,4 +1,5 @@
-//! Renders the report's header: the verdict, the details that identify the run, and the request counts.
+//! Renders the report's header: whether the run passed, the details that identify the run, and the request
+//! counts.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +11,7 @@ use crate::plan::Plan;
 use crate::prose::{ClusterNames, substitute_node_names};
 use crate::record::RunOutcome;
 
-/// The length at which a violation's description is truncated.
+/// The number of characters after which the description of an invariant violation is truncated.
 const DETAIL_CHARS_MAX: usize = 4_000;
 
 /// Returns the escaped text of the page's `<title>` element.
@@ -22,8 +23,8 @@ pub(super) fn page_title(name: &str, plan: &Plan, outcome: &RunOutcome) -> Strin
     format!("{}, {} level: {verdict}", HtmlEscaped(name), plan.level.name())
 }
 
-/// Renders the header. `kicker` is the small line above the heading, and `replay` is the command that
-/// reproduces the run.
+/// Renders the report's header as HTML. `caption` is the small line above the heading, and `replay` is the
+/// command that reproduces the run.
 pub(super) fn render_header(
     name: &str,
     kicker: &str,
@@ -86,8 +87,8 @@ fn render_run_details(plan: &Plan, outcome: &RunOutcome, replay: &str) -> String
     html
 }
 
-/// Renders the number of requests with each kind of result. Uses the outcome's counters if the run did not
-/// keep its timeline.
+/// Renders the number of requests with each kind of result. If the run did not record its individual events,
+/// uses the totals in `outcome` instead of `requests`.
 fn render_request_counts(outcome: &RunOutcome, requests: &[SentRequest<'_>]) -> String {
     let mut counts: BTreeMap<ResultKind, u64> = BTreeMap::new();
     for request in requests {

@@ -12,10 +12,11 @@ use crate::record::{ObservedState, RunEvent, RunOutcome};
 const ROWS_MAX: usize = 100;
 const EVENT_CHARS_MAX: usize = 400;
 
-/// Renders the table of events that led up to the violation, or returns an empty string if the run passed.
+/// Renders the table of events that led up to the invariant violation, or returns an empty string if the run
+/// passed.
 ///
-/// The table omits node samples and write timestamps. It includes a probe only if the probed state changed
-/// and is involved in the violation.
+/// The table omits periodic node statistics and write timestamps. It includes the simulator's inspection of a
+/// stored session only if the session's state changed and is involved in the violation.
 pub(super) fn render_section(
     plan: &Plan,
     names: &ClusterNames,
@@ -59,8 +60,8 @@ pub(super) fn render_section(
     html
 }
 
-/// Returns whether a probe concerns a session that the violation mentions. If the violation mentions no
-/// session, matches by node instead.
+/// Returns whether the invariant violation mentions `session`. If it mentions no session at all, returns
+/// whether it mentions `node`.
 fn is_involved_in_violation(node: NodeId, session: SessionId, subjects: &ViolationSubjects) -> bool {
     match subjects.sessions.is_empty() {
         true => subjects.nodes.contains(&node),

@@ -10,10 +10,11 @@ use crate::plan::{Fault, NodeId};
 use crate::prose::ClusterNames;
 use crate::record::RunOutcome;
 
-/// Two region indexes, the lower one first. Equal indexes stand for the links within one region.
+/// The indexes of two regions, the lower one first. The same index twice stands for the network links within
+/// that region.
 type RegionPair = (usize, usize);
 
-/// A period during which a fault affected the links of a region pair.
+/// A period during which a fault affected the network links between two regions, or within one region.
 struct LinkFaultSpan {
     span_us: (u64, u64),
     css_class: &'static str,
@@ -21,7 +22,8 @@ struct LinkFaultSpan {
     tooltip: String,
 }
 
-/// Draws a lane for each pair of regions, and for each region whose internal links had a fault.
+/// Draws a timeline row of network faults for each pair of regions, and for each region whose internal links
+/// had a fault.
 pub(super) fn draw(
     canvas: &mut Canvas,
     names: &ClusterNames,
@@ -87,7 +89,8 @@ fn draw_lane(canvas: &mut Canvas, name: &str, spans: &[LinkFaultSpan]) {
     ));
 }
 
-/// Returns the region pairs whose links a fault affects, each with the CSS class and the text of its bar.
+/// Returns the pairs of regions whose network links `fault` affects. Each pair comes with the CSS class and
+/// the text for its timeline bar.
 fn affected_region_pairs(
     fault: &Fault,
     places: &NodeRegions,
@@ -129,8 +132,8 @@ fn affected_region_pairs(
     }
 }
 
-/// Returns the region pairs that a network partition affects, and shows for each whether all or only some of
-/// its links are down.
+/// Returns the pairs of regions that a network partition affects. Each pair comes with the CSS class and the
+/// text for its timeline bar, which show whether all or only some of its links are down.
 fn partitioned_region_pairs(
     left: &[NodeId],
     bridge: Option<NodeId>,

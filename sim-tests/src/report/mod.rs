@@ -1,5 +1,5 @@
-//! Renders a run as a single HTML page. The page has a timeline of the nodes, links, faults, requests and
-//! digests, and also lists the faults and requests as text.
+//! Renders a run as a single HTML page. The page has a timeline of the nodes, network links, faults, requests
+//! and replica divergence. It also lists the faults and requests as text.
 
 mod axis;
 mod canvas;
@@ -38,15 +38,15 @@ const SCRIPT: &str = include_str!("script.js");
 /// Renders a run as a self-contained HTML page, with inline styles, SVG and script. `replay` is the command
 /// that reproduces the run.
 ///
-/// The same outcome always produces the same bytes. If the run did not keep its timeline, the page shows only
-/// the verdict and the plan. Long runs are downsampled to keep the page below 2 MB.
+/// The same outcome always produces the same bytes. If the run did not record its events, the page shows only
+/// the plan and whether the run passed. Long runs are downsampled to keep the page below 2 MB.
 #[must_use]
 pub fn render_page(plan: &Plan, outcome: &RunOutcome, replay: &str) -> String {
     render_document(plan, outcome, replay, None)
 }
 
-/// Renders one run of a drill, together with the verdict of all its runs. Times count from the start of the
-/// workload, as they do in the drill file.
+/// Renders one run of a drill (a user-defined outage) as an HTML page, together with the combined results of
+/// all its runs. Times count from the start of the workload, as they do in the drill file.
 #[must_use]
 pub fn render_drill_page(
     plan: &Plan,

@@ -1,5 +1,5 @@
-//! Draws the annotations on a node's lane: disk losses, clock offsets, invalid log entries and fencing
-//! failures.
+//! Draws the annotations on a node's timeline row: lost disk data, clock offsets, invalid log entries, and
+//! failures to exclude (fence) the node.
 
 use super::canvas::{BarStyle, Canvas};
 use super::time::{TimeScale, format_offset_ms, format_time_us};
@@ -8,8 +8,8 @@ use crate::plan::{NodeId, Plan};
 use crate::prose;
 use crate::record::RunEvent;
 
-/// The minimum distance between identical symbols, in millionths of the timeline's width. Closer symbols are
-/// merged.
+/// The minimum distance between two identical event symbols, in millionths of the timeline's width. Symbols
+/// that are closer are drawn as one.
 const SYMBOL_SPACING_PPM_MIN: u64 = 4_000;
 
 /// Returns a label with the node's initial clock offset, or an empty string if the offset is zero.
@@ -25,8 +25,8 @@ struct EventMarker {
     count: u64,
 }
 
-/// Draws a symbol for each notable event on a node's lane. Identical events that would overlap share one
-/// symbol.
+/// Draws a symbol on a node's timeline row for each notable event, such as lost disk data. Identical events
+/// that would overlap share one symbol.
 pub(super) fn draw_event_markers(canvas: &mut Canvas, input: &TimelineInput<'_>, node: NodeId, y: u32) {
     let mut marks: Vec<EventMarker> = Vec::new();
     for (at_us, event) in &input.outcome.timeline {
@@ -60,13 +60,13 @@ fn symbol_for_event(event: &RunEvent, lane_node: NodeId) -> Option<&'static str>
     }
 }
 
-/// The size of a clock offset, relative to the permitted offset.
+/// How large a node's clock offset is, relative to the maximum that the cluster permits.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum OffsetSeverity {
     Small,
-    /// More than half of the permitted offset.
+    /// The clock offset is within the permitted maximum, but more than half of it.
     Large,
-    /// More than the permitted offset.
+    /// The clock offset exceeds the permitted maximum.
     OverLimit,
 }
 
@@ -79,8 +79,8 @@ fn classify_offset(plan: &Plan, offset_ms: i64) -> OffsetSeverity {
     }
 }
 
-/// Draws a thin bar under a node's lane for each period in which its clock was off by more than half of the
-/// permitted offset.
+/// Draws a thin bar under a node's timeline row for each period in which its clock was off by more than half
+/// of the permitted offset.
 pub(super) fn draw_clock_offsets(canvas: &mut Canvas, input: &TimelineInput<'_>, node: NodeId, y: u32) {
     let name = input.names.node_name(node);
     // The period's start time, its severity, and its largest offset in milliseconds.

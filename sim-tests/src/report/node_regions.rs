@@ -1,4 +1,4 @@
-//! Maps each node to its region, including the nodes that faults added.
+//! Maps each node to its region, including the nodes that joined during the run.
 
 use std::collections::BTreeMap;
 
@@ -11,10 +11,11 @@ pub(super) struct NodeRegions {
 }
 
 impl NodeRegions {
-    /// Builds the mapping from the plan and the timeline.
+    /// Builds the node-to-region mapping from the plan and the run's events.
     ///
-    /// The timeline does not record the region of an added node. Such a node is assigned to the region of the
-    /// last node-adding fault that started or ended before the node appeared.
+    /// The events do not record the region of a node that joins during the run. That region is inferred from
+    /// the most recent fault that adds nodes, such as `AddNode`, which started or ended before the node
+    /// appeared.
     pub(super) fn new(plan: &Plan, outcome: &RunOutcome) -> Self {
         let mut region_by_node: BTreeMap<NodeId, usize> = plan.shape.nodes_with_regions().collect();
         let mut new_node_region = None;

@@ -1,4 +1,4 @@
-//! Draws each node's state over time, with one lane per node, grouped by region.
+//! Draws each node's state over time, with one timeline row per node, grouped by region.
 
 use super::canvas::{BarStyle, Canvas, RowLabel};
 use super::display_text;
@@ -8,17 +8,17 @@ use super::timeline::TimelineInput;
 use crate::plan::NodeId;
 use crate::record::{NodeState, RunEvent, RunOutcome};
 
-/// The number of spans in a lane above which short spans are merged.
+/// The number of state periods in a node's timeline row above which short periods are merged into one bar.
 const SPANS_MAX: usize = 300;
 const LANE_HEIGHT_PX: u32 = 22;
 
-/// A period during which a node stayed in one state.
+/// A period during which a node stayed in one state, such as up, down or paused.
 struct StateSpan {
     span_us: (u64, u64),
     state: NodeState,
 }
 
-/// Draws a heading for each region, followed by a lane for each of its nodes.
+/// Draws a heading for each region, followed by a timeline row for each of its nodes.
 pub(super) fn draw(canvas: &mut Canvas, input: &TimelineInput<'_>) {
     let regions = input.node_regions.iter().map(|(_, region)| region + 1).max().unwrap_or(0);
     for region in 0..regions.max(input.plan.shape.regions.len()) {
@@ -73,8 +73,8 @@ fn state_spans(outcome: &RunOutcome, node: NodeId) -> Vec<StateSpan> {
     }
 }
 
-/// Merges each span that is shorter than `shortest_us` with the spans that follow it. A merged span has the
-/// worst state of its parts.
+/// Merges each period that is shorter than `shortest_us` with the periods that follow it. A merged period
+/// shows the least healthy node state among its parts.
 fn merge_short_spans(spans: Vec<StateSpan>, shortest_us: u64) -> Vec<StateSpan> {
     let mut joined: Vec<StateSpan> = Vec::new();
     for next in spans {

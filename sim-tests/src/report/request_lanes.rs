@@ -1,4 +1,4 @@
-//! Draws the requests on the timeline, with one lane per client.
+//! Draws the requests on the timeline, with one row per client.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,8 @@ use crate::prose::ClusterNames;
 const DRAWN_REQUESTS_MAX: usize = 1_500;
 const LANE_HEIGHT_PX: u32 = 20;
 
-/// Draws a lane for each client, and one for the requests of the liveness phase.
+/// Draws a timeline row of requests for each client. One more row shows the liveness checks that the
+/// simulator sends after the faults end.
 pub(super) fn draw(
     canvas: &mut Canvas,
     plan: &Plan,

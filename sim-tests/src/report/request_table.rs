@@ -13,8 +13,8 @@ use crate::prose::{self, ClusterNames};
 const ROWS_MAX: usize = 1_200;
 const RESPONSE_CHARS_MAX: usize = 300;
 
-/// Renders the request table and its filters. If the violation mentions a session, the table is initially
-/// filtered to that session.
+/// Renders the HTML table of requests and its filters. If the run's invariant violation mentions a session,
+/// the table is initially filtered to that session.
 pub(super) fn render_section(
     plan: &Plan,
     names: &ClusterNames,

@@ -46,14 +46,15 @@ impl ResultKind {
     }
 }
 
-/// One request in the timeline. An operation's retry is a separate request.
+/// One request that a client sent during a run. A retry counts as a separate request.
 pub(super) struct SentRequest<'a> {
     pub(super) operation_index: usize,
     pub(super) is_retry: bool,
     pub(super) sent_us: u64,
     /// The completion time in microseconds and the result, or `None` if the request never completed.
     pub(super) response: Option<(u64, &'a RequestResult)>,
-    /// The planned operation, or `None` for a request of the liveness phase.
+    /// The operation from the plan, or `None` for a liveness check, which the simulator sends after the
+    /// faults end.
     pub(super) planned: Option<&'a PlannedOperation>,
 }
 
@@ -74,7 +75,7 @@ impl SentRequest<'_> {
         self.planned.map(|planned| planned.session)
     }
 
-    /// Returns the operation's index, followed by `retry` if this request is a retry.
+    /// Returns the request's number, followed by `retry` if this request is a retry.
     pub(super) fn label(&self) -> String {
         format!("{}{}", self.operation_index, if self.is_retry { " retry" } else { "" })
     }
@@ -130,8 +131,8 @@ pub(super) fn collect_requests<'a>(plan: &'a Plan, outcome: &'a RunOutcome) -> V
 
 /// Selects at most `count_max` requests to show, and returns them in the order in which they were sent.
 ///
-/// Requests that are involved in the violation have priority, followed by those that did not succeed. A group
-/// that does not fit is sampled at even intervals.
+/// Requests involved in the invariant violation are selected first, then failed requests, and then successful
+/// ones. If one of these groups does not fit, it is sampled at even intervals.
 pub(super) fn select_for_display<'c, 'a>(
     requests: &'c [SentRequest<'a>],
     subjects: &ViolationSubjects,

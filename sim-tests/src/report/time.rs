@@ -9,17 +9,18 @@ pub(super) struct TimeScale {
     end_us: u64,
 }
 
-/// The position of a label next to a point in time.
+/// Where to draw a text label that marks a point in time on the timeline.
 pub(super) struct MarkerLayout {
     /// The label's left and right edges, in millionths of the timeline's width.
     pub(super) edges_ppm: (u64, u64),
-    /// Whether the label is to the left of its point in time, instead of to the right.
+    /// Whether the label is drawn to the left of the time that it marks. By default, it is drawn to the
+    /// right.
     pub(super) is_flipped: bool,
 }
 
 /// The timeline's width at the default zoom, in pixels. It is used only to estimate whether text fits.
 const DEFAULT_WIDTH_PX: u64 = 980;
-/// The timeline's width in a narrow window, in pixels.
+/// The timeline's width in a narrow browser window, in pixels.
 const NARROW_WIDTH_PX: u64 = 680;
 /// The minimum width that keeps a bar visible, in millionths of the timeline's width.
 const BAR_WIDTH_PPM_MIN: u64 = 1_500;
@@ -38,13 +39,13 @@ impl TimeScale {
         self.end_us
     }
 
-    /// Returns the position of a time, in millionths of the timeline's width.
+    /// Returns the horizontal position of `at_us`, in millionths of the timeline's width.
     pub(super) fn position_ppm(self, at_us: u64) -> u64 {
         let ppm = u128::from(at_us.min(self.end_us)) * 1_000_000 / u128::from(self.end_us);
         u64::try_from(ppm).unwrap_or(1_000_000)
     }
 
-    /// Returns the position of a time as an SVG coordinate, such as `12.345%`.
+    /// Returns the horizontal position of `at_us` as an SVG coordinate, such as `12.345%`.
     pub(super) fn x_percent(self, at_us: u64) -> String {
         format_ppm_as_percent(self.position_ppm(at_us))
     }
@@ -56,14 +57,14 @@ impl TimeScale {
         )
     }
 
-    /// Returns whether a small label fits in a time span at the default zoom.
+    /// Returns whether the text `label` fits inside a bar from `from_us` to `to_us`, at the default zoom.
     pub(super) fn label_fits(self, from_us: u64, to_us: u64, label: &str) -> bool {
         let available_ppm = self.position_ppm(to_us).saturating_sub(self.position_ppm(from_us));
         Self::label_width_ppm(label) <= available_ppm
     }
 
-    /// Positions a label to the right of a point in time, or to the left if it would cross the timeline's
-    /// right edge.
+    /// Places a label to the right of the time `at_us`. If the label would cross the timeline's right edge,
+    /// places it to the left instead.
     pub(super) fn layout_marker(self, at_us: u64, text: &str) -> MarkerLayout {
         let at = self.position_ppm(at_us);
         let width = Self::marker_width_ppm(text);
@@ -73,13 +74,13 @@ impl TimeScale {
         MarkerLayout { edges_ppm: (at, at + width), is_flipped: false }
     }
 
-    /// Returns an upper bound for a marker label's width, in millionths of the timeline's width. The bound
-    /// allows for bold text and a narrow window.
+    /// Returns an upper bound for the width of a label on the time axis, in millionths of the timeline's
+    /// width. The bound allows for bold text and a narrow window.
     fn marker_width_ppm(text: &str) -> u64 {
         (text.chars().count() as u64 * 8 + 10) * 1_000_000 / NARROW_WIDTH_PX
     }
 
-    /// Estimates the width of a small label, in millionths of the timeline's width.
+    /// Estimates the width of `label` in the small font that bars use, in millionths of the timeline's width.
     pub(super) fn label_width_ppm(label: &str) -> u64 {
         (label.chars().count() as u64 * 6 + 10) * 1_000_000 / DEFAULT_WIDTH_PX
     }
@@ -112,7 +113,7 @@ fn format_decimal(whole: u64, thousandths: u64) -> String {
     number.trim_end_matches('0').trim_end_matches('.').to_owned()
 }
 
-/// Formats an offset with its sign, such as `+250 ms`.
+/// Formats a time offset with its sign, such as `+250 ms`.
 pub(super) fn format_offset_ms(ms: i64) -> String {
     let sign = if ms < 0 { '−' } else { '+' };
     format!("{sign}{}", format_time_us(ms.unsigned_abs().saturating_mul(1_000)))

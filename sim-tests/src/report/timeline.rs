@@ -11,7 +11,8 @@ use crate::plan::Plan;
 use crate::prose::ClusterNames;
 use crate::record::{NodeState, RunOutcome};
 
-/// The SVG patterns and symbols, which ensure that no information is conveyed by color only.
+/// The SVG definitions of the timeline's fill patterns and symbols. They let readers tell items apart without
+/// relying on color.
 const SVG_SYMBOLS: &str = include_str!("symbols.svg");
 
 /// The data from which the timeline is drawn.
@@ -122,7 +123,8 @@ fn render_legend() -> String {
     html
 }
 
-/// Opens a paragraph of the legend with a name and its color swatches. The caller closes the paragraph.
+/// Appends an opening `<p>` tag, a group name and the group's color swatches to the timeline's legend. The
+/// caller must append the closing tag.
 fn start_legend_group(html: &mut String, name: &str, items: &[(String, &str)]) {
     html.push_str(&format!("<p><b>{name}</b>"));
     for (class, text) in items {

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use crate::plan::{NodeId, SessionId};
 use crate::record::RunOutcome;
 
-/// The sessions, nodes and operations that a violation's message mentions.
+/// The sessions, nodes and operations that an invariant violation's message mentions.
 #[derive(Default)]
 pub(super) struct ViolationSubjects {
     pub(super) sessions: BTreeSet<SessionId>,

@@ -1,8 +1,8 @@
 //! An isolated node starts with a clock that is far ahead.
 //!
 //! The node gives up waiting for its peers and accepts writes. These writes get future timestamps, so the
-//! other nodes defer them. Then the network partition heals and the clock is corrected. New writes must get
-//! timestamps from the corrected clock, and replicate immediately.
+//! other nodes hold them back. Then the network partition heals and the clock is corrected. New writes must
+//! get timestamps from the corrected clock, and replicate immediately.
 
 use super::plan_builder::PlanBuilder;
 use super::{PlanSource, Scenario};

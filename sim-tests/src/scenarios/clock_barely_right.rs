@@ -15,7 +15,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
     source: PlanSource::Generated(build_plan),
 };
 
-/// How far the node's clock is ahead of the other clocks. The permitted offset is 500 ms.
+/// How far one node's clock is ahead of all other clocks. It is just below the permitted offset of 500 ms.
 const CLOCK_AHEAD_MS: i64 = 460;
 
 fn build_plan(seed: u64, level: Level) -> Plan {

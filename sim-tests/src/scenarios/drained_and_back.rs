@@ -21,7 +21,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
 };
 
 const SESSION_COUNT: usize = 16;
-/// The time at which the paused node resumes, which lets the rebalancing finish.
+/// The time at which the scenario's paused node resumes. Rebalancing cannot finish until then.
 const RESUME_AT_MS: u64 = 40_000;
 
 fn build_plan(seed: u64, level: Level) -> Plan {

@@ -1,5 +1,5 @@
-//! The largest simulated cluster, with five regions of 20 nodes. The full level runs TLS on every link, so it
-//! has only two nodes per region.
+//! The largest simulated cluster, with five regions of 20 nodes. A full-level simulation has only two nodes
+//! per region, because it runs whole nodes with TLS on every connection, which is slow.
 
 use super::plan_builder::PlanBuilder;
 use super::{PlanSource, Scenario};

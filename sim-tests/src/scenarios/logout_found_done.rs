@@ -18,8 +18,9 @@ pub(super) const SCENARIO: Scenario = Scenario {
 
 const ROUNDS: u64 = 12;
 
-/// The number of reads between the read repair and the repeated logout. Requests go to a region's three
-/// replicas in turn, so the logout then reaches the repaired replica.
+/// The number of reads between the read that repairs a replica and the repeated logout. A client sends its
+/// requests to the region's three replicas in turn, so after two reads the logout reaches the repaired
+/// replica.
 const READS_BEFORE_SECOND_LOGOUT: u64 = 2;
 
 fn build_plan(seed: u64, level: Level) -> Plan {

@@ -19,14 +19,15 @@ pub(super) const SCENARIO: Scenario = Scenario {
 const CLIENT_COUNT: u16 = 24;
 const ROUNDS_START_MS: u64 = 6_000;
 const ROUNDS_END_MS: u64 = 52_000;
-/// The idle timeout. A node skips a touch that would move the idle deadline by less than a twentieth of it,
-/// so it is short enough for every round's touches to take effect.
+/// The sessions' idle timeout. A node ignores a keep-alive request (a touch) that would extend the session by
+/// less than 5% of this timeout. The timeout is therefore kept short, so that every touch in the scenario
+/// takes effect.
 const IDLE_TIMEOUT_MS: u64 = 70_000;
-/// The maximum distance in time between a logout and a racing request. It equals the maximum latency between
-/// regions.
+/// The maximum time between a logout and a request that races with it, in either order. It equals the maximum
+/// latency between regions.
 const RACE_WINDOW_MS: u64 = 60;
-/// The grace period of a racing rotation, which is short enough to end while a round's later requests are
-/// still being sent.
+/// How long the old session ID stays valid after an ID rotation that races with a logout. It is short, so
+/// that it expires while the session's follow-up requests are still being sent.
 const GRACE_MS: u32 = 1_000;
 const NETWORK_PARTITION_COUNT: u64 = 4;
 

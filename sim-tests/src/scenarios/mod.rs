@@ -49,28 +49,28 @@ pub use found::{REGRESSIONS, Regression};
 use crate::name_lookup::{UnknownName, find_by_name};
 use crate::plan::{Level, PLAN_VERSION, Plan};
 
-/// A named sequence of simulated events, from which plans are generated.
+/// A named, fixed sequence of simulated events. A seed turns it into a concrete simulation plan.
 #[derive(Clone, Copy, Debug)]
 pub struct Scenario {
     /// The name that selects this scenario on the command line.
     pub name: &'static str,
     /// A summary of what happens in the scenario and what must remain true.
     pub description: &'static str,
-    /// The generator or the stored JSON that supplies the scenario's plans.
+    /// Where the scenario's simulation plans come from: a generator function or stored JSON.
     pub source: PlanSource,
 }
 
-/// The source of a scenario's plans.
+/// Where a scenario's simulation plans come from: a generator function or stored JSON.
 #[derive(Clone, Copy, Debug)]
 pub enum PlanSource {
-    /// A function that generates the plan from a seed and a level.
+    /// A function that generates the simulation plan from a random seed and a simulation level.
     Generated(fn(u64, Level) -> Plan),
-    /// The JSON of a plan that once failed. The plan is fixed, so the seed affects only the randomness during
-    /// the run.
+    /// The JSON of a simulation plan that once exposed a bug. The plan is fixed, so the seed affects only the
+    /// randomness during the run.
     Stored(&'static str),
 }
 
-/// The error for a scenario whose stored plan cannot be parsed.
+/// The error for a regression scenario whose plan, stored as JSON, cannot be parsed.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot read the saved plan of scenario {name}: {detail}")]
 pub struct InvalidStoredPlan {
@@ -79,7 +79,7 @@ pub struct InvalidStoredPlan {
 }
 
 impl Scenario {
-    /// Returns this scenario's plan for a seed and a level.
+    /// Returns this scenario's simulation plan for a random seed and a simulation level.
     ///
     /// # Errors
     /// Returns [`InvalidStoredPlan`] if the scenario's stored plan cannot be parsed.
@@ -142,8 +142,9 @@ pub fn all() -> impl Iterator<Item = &'static Scenario> {
     GENERATED_SCENARIOS.iter().chain(REGRESSIONS.iter().map(|regression| &regression.scenario))
 }
 
-/// Returns the level at which a scenario runs by default. That is the full level for Redis scenarios, the
-/// level of the original failure for regression tests, and the core level otherwise.
+/// Returns the default simulation level of the scenario `name`. Redis scenarios simulate whole nodes
+/// (`Full`), regression tests use the level at which they first failed, and all others simulate only the core
+/// logic (`Core`).
 #[must_use]
 pub fn default_level(name: &str) -> Level {
     if [late_save::SCENARIO.name, redis_failover::SCENARIO.name, redis_long_freeze::SCENARIO.name]

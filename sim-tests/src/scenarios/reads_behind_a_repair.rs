@@ -19,7 +19,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
 const ROUNDS: u64 = 8;
 const WRITES_PER_ROUND: u64 = 3;
 
-/// The number of reads after each write, which is enough to reach every replica in the region.
+/// How many reads follow each write. It is enough for the reads to reach every replica in the region.
 const READS_PER_WRITE: u64 = 5;
 
 fn build_plan(seed: u64, level: Level) -> Plan {

@@ -1,8 +1,9 @@
 //! A node must catch up before it serves a Redis read.
 //!
-//! After a short outage, a neighbor sends the missed writes before its next lease grant. In this scenario,
-//! the node is paused for longer than its peers retain their logs. It therefore needs a state transfer, and
-//! the grants arrive long before the writes.
+//! A node serves Redis reads from its own copy only while the other nodes in its region grant it a lease.
+//! After a short outage, they send the missed writes before the next lease. In this scenario, the node is
+//! paused for longer than its peers retain their logs. It therefore needs a state transfer, and the leases
+//! arrive long before the writes.
 
 use super::plan_builder::PlanBuilder;
 use super::{PlanSource, Scenario};

@@ -19,8 +19,8 @@ pub(super) const SCENARIO: Scenario = Scenario {
 
 const ROUNDS: u64 = 8;
 
-/// The number of reads after each restart, which is enough to reach every replica in the region several
-/// times.
+/// How many reads follow each restart. It is enough for the reads to reach every replica in the region
+/// several times.
 const READS_PER_ROUND: u64 = 12;
 
 fn build_plan(seed: u64, level: Level) -> Plan {

@@ -21,7 +21,8 @@ const CLOCK_OFFSET_MS_MAX: u64 = 8_000;
 const CLOCK_SKEW_MS: i64 = 3_000;
 const FIRST_RESTART_MS: u64 = 6_000;
 const RESTART_INTERVAL_MS: u64 = 5_000;
-/// The number of restarts that coincide with writes. The slow region has at most this many nodes.
+/// The number of node restarts during which clients write. It covers every node of the region whose clocks
+/// are behind, because that region restarts first and has at most this many nodes.
 const TESTED_RESTART_COUNT: u64 = 3;
 const WRITES_PER_RESTART: u64 = 20;
 

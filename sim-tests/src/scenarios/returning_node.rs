@@ -1,5 +1,5 @@
-//! Users log out while a node is down or paused, and clients read those sessions at the moment it returns
-//! (I32).
+//! Users log out while a node is down or paused, and clients read those sessions at the moment the node
+//! returns. The node must not serve them (invariant I32).
 
 use super::plan_builder::PlanBuilder;
 use super::{PlanSource, Scenario};

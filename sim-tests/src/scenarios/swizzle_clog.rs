@@ -14,7 +14,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
     source: PlanSource::Generated(build_plan),
 };
 
-/// The interval between consecutive stalls, and between consecutive recoveries.
+/// The time between two network links stalling, and later between two links recovering.
 const LINK_CHANGE_INTERVAL_MS: u64 = 1_500;
 const FIRST_STALL_MS: u64 = 8_000;
 const FIRST_RECOVERY_MS: u64 = 32_000;

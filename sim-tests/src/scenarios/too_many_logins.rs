@@ -15,7 +15,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
     source: PlanSource::Generated(build_plan),
 };
 
-/// A principal that the background workload never logs in as.
+/// The number of the user who exceeds the session limit. The background workload never logs in as this user.
 const PRINCIPAL: u8 = 100;
 
 const LOGIN_COUNT: u64 = 8;

@@ -15,7 +15,8 @@ pub(super) const SCENARIO: Scenario = Scenario {
     source: PlanSource::Generated(build_plan),
 };
 
-/// The time limit for convergence after the faults end. All replicas must have confirmed the writes by then.
+/// The time limit for the replicas to converge after the faults end. All replicas must have confirmed the
+/// waiting writes by then.
 const CONVERGE_MS_MAX: u64 = 15_000;
 const WRITE_TIMEOUT_MS: u64 = 40_000;
 const RESTART_AT_MS: u64 = 45_000;

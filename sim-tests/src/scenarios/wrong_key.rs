@@ -1,7 +1,7 @@
-//! A node with a different cluster key tries to join.
+//! A node with a different cluster key (the secret that all nodes share) tries to join.
 //!
 //! Such a node would not find any session, and would report live sessions as not found. The cluster must
-//! reject it, and never include it in the layout.
+//! reject it, and never assign partitions to it.
 
 use super::plan_builder::PlanBuilder;
 use super::{PlanSource, Scenario};

@@ -1,4 +1,5 @@
-//! A region of six nodes loses one of its three availability zones (I33).
+//! A region of six nodes loses one of its three availability zones. Every partition must keep its quorum
+//! (invariant I33).
 
 use super::plan_builder::PlanBuilder;
 use super::{PlanSource, Scenario};

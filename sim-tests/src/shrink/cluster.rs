@@ -30,8 +30,8 @@ fn remove_node(plan: &mut Plan, node: NodeId) {
     renumber_after_removal(plan, node.0, 1, Some);
 }
 
-/// Removes a region, and the faults that depend on it or on its nodes. Clients keep their numbers, so they
-/// are redistributed over the remaining regions.
+/// Removes a region from the plan, and the faults that involve it or its nodes. Its clients remain and move
+/// to other regions, because clients are assigned to regions round-robin.
 fn remove_region(plan: &mut Plan, region: usize) {
     let first: u16 = plan.shape.regions[..region].iter().map(|region| region.nodes).sum();
     let removed = plan.shape.regions.remove(region);
@@ -42,8 +42,9 @@ fn remove_region(plan: &mut Plan, region: usize) {
     });
 }
 
-/// Drops the clock offsets of `count` nodes starting at `first`, and renumbers or drops the faults to match.
-/// `region` maps old region indexes to new ones.
+/// Updates a plan after `count` consecutive nodes, starting at node `first`, were removed. Drops their clock
+/// offsets and the faults that need them, and renumbers the other faults' targets. `region` maps old region
+/// indexes to new ones.
 fn renumber_after_removal(plan: &mut Plan, first: u16, count: u16, region: impl Fn(u16) -> Option<u16>) {
     let node = |id: NodeId| match id.0 {
         number if number < first => Some(id),
@@ -64,8 +65,8 @@ fn renumber_after_removal(plan: &mut Plan, first: u16, count: u16, region: impl 
     plan.shape.replicas_per_region = plan.shape.replicas_per_region.min(nodes_max);
 }
 
-/// Removes the clients after the last one that sends a request. Unused clients before it remain, because a
-/// client's number determines its region.
+/// Removes the unused clients at the end of the plan's client numbering. Other unused clients remain, because
+/// renumbering a client would move it to another region.
 fn trim_clients(plan: &mut Plan) {
     let last = plan.operations.iter().map(|operation| operation.client).max().unwrap_or(0);
     plan.shape.clients = last + 1;

@@ -10,7 +10,8 @@ pub(super) fn remove_faults_and_operations(shrinker: &mut Shrinker<'_>) {
     drop_chunks(shrinker, |plan| &mut plan.faults);
 }
 
-/// Tries to remove the whole list, then halves, quarters and so on, down to single elements.
+/// Tries to remove elements from the list that `list` selects in the plan: first all of them, then halves,
+/// quarters and so on, down to single elements. Keeps each removal after which the plan still fails.
 fn drop_chunks<T>(shrinker: &mut Shrinker<'_>, list: impl Fn(&mut Plan) -> &mut Vec<T>) {
     let length = |shrinker: &mut Shrinker<'_>| list(&mut shrinker.smallest_plan).len();
     let mut chunk = length(shrinker);

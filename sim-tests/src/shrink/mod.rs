@@ -11,10 +11,10 @@ mod times;
 
 use crate::plan::Plan;
 
-/// The ID of the first invariant that a plan violates.
+/// The ID of an invariant, such as `I6`.
 pub type InvariantId = String;
 
-/// The progress of shrinking, reported after each run.
+/// The progress of reducing a failing simulation plan, which is reported after each attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ShrinkProgress {
     /// The number of candidate plans that have been run.
@@ -25,14 +25,15 @@ pub struct ShrinkProgress {
     pub operation_count: usize,
 }
 
-/// The result of shrinking a plan.
+/// The result of reducing a failing simulation plan to a smaller one.
 #[derive(Clone, Debug)]
 pub struct ShrinkResult {
     /// The smallest plan found that still violates the same invariant.
     pub plan: Plan,
     /// The number of candidate plans that were run.
     pub runs: u64,
-    /// Whether shrinking finished before it reached the limit on runs.
+    /// Whether no further reduction is possible. It is false if the search stopped because it reached its run
+    /// limit.
     pub is_minimal: bool,
 }
 
@@ -47,8 +48,8 @@ struct Shrinker<'a> {
 }
 
 impl Shrinker<'_> {
-    /// Runs a candidate, and keeps it as the smallest plan if it violates the target invariant. Returns
-    /// whether the candidate was kept.
+    /// Runs the `candidate` plan, and keeps it as the smallest plan if it violates the target invariant.
+    /// Returns whether it was kept.
     fn try_candidate(&mut self, candidate: Plan) -> bool {
         if candidate == self.smallest_plan || !self.has_runs_left() {
             return false;
@@ -79,8 +80,8 @@ impl Shrinker<'_> {
     }
 }
 
-/// Shrinks a plan that violates `target_invariant`, using at most `runs_max` runs. The `run` callback runs a
-/// plan and returns the invariant that it violates, if any.
+/// Reduces `plan` to a smaller plan that still violates `target_invariant`, using at most `runs_max`
+/// simulation runs. The `run` callback simulates a plan, and returns the invariant that it violates, if any.
 pub fn shrink(
     plan: Plan,
     target_invariant: &str,

@@ -5,7 +5,8 @@ use crate::plan::{Consistency, Durability, Plan, PlannedOperation, TokenChoice};
 
 const HOUR_MS: u64 = 3_600_000;
 
-/// Changes that make the cluster simpler, or bring it closer to the default configuration.
+/// The changes to try on a failing plan's cluster settings. Each makes the cluster simpler, or brings it
+/// closer to the default configuration.
 const CLUSTER_SIMPLIFICATIONS: [fn(&mut Plan); 10] = [
     |plan| plan.shape.clock_offsets_ms.fill(0),
     |plan| plan.shape.wan.us_max = plan.shape.wan.us_min,
@@ -22,7 +23,7 @@ const CLUSTER_SIMPLIFICATIONS: [fn(&mut Plan); 10] = [
     |plan| plan.shape.buffer_bytes_max = plan.shape.buffer_bytes_max.max(16 << 20),
 ];
 
-/// Changes that reset one option of an operation to its simplest value.
+/// The changes to try on a failing plan's requests. Each resets one request option to its simplest value.
 const OPERATION_SIMPLIFICATIONS: [fn(&mut PlannedOperation); 4] = [
     |call| call.repeated = false,
     |call| call.token = TokenChoice::None,

@@ -1,9 +1,10 @@
-//! Shrinks a plan by shortening its chaos phase and its faults.
+//! Shrinks a plan by shortening its workload and its faults.
 
 use super::Shrinker;
 use crate::plan::Plan;
 
-/// The lower bound for shortening the chaos phase. A shorter phase leaves no time for requests or faults.
+/// The shortest duration to which a plan's chaos phase (its requests and faults) is reduced. A shorter phase
+/// would leave no time for them.
 const CHAOS_MS_MIN: u64 = 100;
 
 pub(super) fn shorten_times(shrinker: &mut Shrinker<'_>) {

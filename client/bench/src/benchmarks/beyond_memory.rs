@@ -23,7 +23,8 @@ const SESSION_SHAPE: SessionShape = SessionShape { attribute_count: 8, value_byt
 const SMALL_CACHE_BYTES: u64 = 24 << 20;
 const DISK_SAMPLE_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Creates and reads the same sessions with the default cache and with a small cache, and reports the ratios.
+/// Runs the same create and read workload with the default cache size and with a cache that is too small for
+/// the sessions. Reports the ratios between the two runs.
 pub(crate) async fn run(args: &BenchArgs, report: &mut Report) -> Result<(), CliError> {
     let in_memory = measure_creates_and_reads(args, "in memory", EngineSection::default(), report).await?;
     let small_cache = EngineSection { cache_bytes_max: SMALL_CACHE_BYTES, ..EngineSection::default() };

@@ -10,7 +10,8 @@ const MARGIN_LEFT: f64 = 64.0;
 const MARGIN_RIGHT: f64 = 16.0;
 const MARGIN_TOP: f64 = 64.0;
 const MARGIN_BOTTOM: f64 = 84.0;
-/// The number of rows available for phase labels. A label that would overlap another moves down a row.
+/// The number of text rows below the chart for the names of the benchmark's phases. A name that would overlap
+/// another moves down a row.
 const PHASE_LABEL_ROWS: usize = 4;
 const LABEL_ROW_HEIGHT: f64 = 15.0;
 const LETTER_WIDTH: f64 = 8.0;
@@ -56,7 +57,8 @@ impl AxisScale {
     }
 }
 
-/// Renders the samples and phases as an SVG document with the given title.
+/// Renders an SVG chart of memory and disk usage over time, with a vertical line at the start of each
+/// benchmark phase.
 pub(super) fn render_svg(title: &str, samples: &[Sample], phases: &[Phase]) -> String {
     let highest = samples.iter().map(|it| it.process_bytes.max(it.disk_bytes)).max().unwrap_or_default();
     let scale = AxisScale {

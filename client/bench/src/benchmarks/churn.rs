@@ -14,13 +14,13 @@ use crate::sessions::{self, SessionShape};
 
 const SESSIONS_PER_ROUND: usize = 10_000;
 const CONCURRENCY: usize = 64;
-/// The absolute timeout of each session.
+/// How long after its creation each session expires.
 const SESSION_LIFETIME: Duration = Duration::from_secs(5);
 const REMOVAL_MARGIN_MS: u64 = 1_000;
 const SWEEP_INTERVAL_MS: u64 = 2_000;
 const ROUNDS: usize = 18;
-/// The number of initial rounds excluded from the growth measurement. They fill the bounded buffers for the
-/// log's tail and the change feed.
+/// The number of initial rounds that are excluded from the memory growth measurement. Memory grows during
+/// these rounds while the node fills its fixed-size buffers for recent log entries and change feed events.
 const WARMUP_ROUNDS: usize = 9;
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 

@@ -35,12 +35,14 @@ const UNBATCHED_WRITE_INTERVAL: Duration = Duration::from_millis(20);
 const BATCHED_WRITE_COUNT: usize = 50_000;
 /// How long to measure background replication traffic while there are no writes.
 const IDLE_MEASUREMENT_DURATION: Duration = Duration::from_secs(2);
-/// The benchmark fails if a write has not reached the other regions within this time.
+/// The maximum time to wait for a write to reach the other regions, after which the benchmark fails.
 const REPLICATION_TIMEOUT: Duration = Duration::from_secs(10);
-/// Polling for a write in the remote region starts this long before the link's one-way latency has elapsed.
+/// How long before a write's earliest possible arrival in the remote region the benchmark starts to poll for
+/// it. The earliest arrival is one one-way latency after the write is sent.
 const POLL_LEAD_TIME: Duration = Duration::from_millis(5);
 
-/// The cross-region benchmarks, with one client in the writing region and one in a remote region.
+/// The state that the cross-region benchmarks share: their sessions, a client in the region that receives the
+/// writes, and a client in a remote region.
 pub(crate) struct CrossRegionBenchmarks<'a> {
     cluster: &'a BenchCluster,
     args: &'a BenchArgs,
@@ -98,7 +100,7 @@ impl<'a> CrossRegionBenchmarks<'a> {
         self.args
     }
 
-    /// Returns the number of regions that the writing region replicates to.
+    /// Returns the number of regions other than the one that receives the writes, but at least 1.
     pub(super) fn remote_region_count(&self) -> f64 {
         self.cluster.state().regions.len().saturating_sub(1).max(1) as f64
     }
@@ -141,8 +143,8 @@ impl<'a> CrossRegionBenchmarks<'a> {
         Ok(())
     }
 
-    /// Performs `writes` sequential writes and returns the cross-region bytes per write, excluding idle
-    /// traffic.
+    /// Calls `write` sequentially, `writes` times, and returns the cross-region bytes per write. Subtracts
+    /// the background traffic that an idle cluster sends, at `idle_bytes_per_s`.
     async fn measure_sequential_bytes_per_write(
         &self,
         idle_bytes_per_s: f64,
@@ -181,14 +183,15 @@ impl<'a> CrossRegionBenchmarks<'a> {
         Ok(())
     }
 
-    /// Returns the total bytes that the writing region has sent to other regions, excluding TLS overhead.
+    /// Returns the total bytes that the region that receives the writes has sent to other regions, excluding
+    /// TLS overhead.
     pub(super) async fn sent_bytes(&self) -> Result<f64, CliError> {
         let statuses =
             self.cluster.node_statuses(&self.writer_client, Some(self.cluster.first_region())).await?;
         Ok(statuses.iter().map(|status| status.wan_sent_bytes_total).sum::<u64>() as f64)
     }
 
-    /// Returns the total CPU time of all nodes outside the writing region, in microseconds.
+    /// Returns the total CPU time of all nodes outside the region that receives the writes, in microseconds.
     async fn remote_cpu_us(&self) -> Result<f64, CliError> {
         let all = self.cluster.node_statuses(&self.writer_client, None).await?;
         let is_remote = |status: &&GetStatusResponse| {

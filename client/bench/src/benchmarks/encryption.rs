@@ -14,9 +14,10 @@ use crate::report::Report;
 /// store.
 const ROUNDS: u64 = 3;
 const BATCHES_PER_ROUND: u64 = 60;
-/// The number of records in each batch. Batches are large to resemble a checkpoint.
+/// The number of records in each write batch. Batches are large, like those in which a node periodically
+/// writes changed records to its database.
 const RECORDS_PER_BATCH: u64 = 1_000;
-/// The record size of a session with 8 attributes of 64 bytes each.
+/// The size of each record, in bytes. It corresponds to a session with 8 attributes of 64 bytes each.
 const RECORD_BYTES: usize = 700;
 
 /// Writes the same records to an encrypted and an unencrypted store, and reports the ratio of their CPU

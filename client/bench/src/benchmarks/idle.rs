@@ -1,4 +1,4 @@
-//! Measures the gossip traffic and CPU usage of nodes that receive no requests.
+//! Measures the CPU usage and background replication traffic (gossip) of nodes that receive no requests.
 
 use std::time::Duration;
 
@@ -8,8 +8,9 @@ use super::scrape::sent_bytes;
 use crate::bench_cluster::BenchCluster;
 use crate::procfs;
 
-/// The wait before measuring. It covers a checkpoint and two rounds of retiring old incarnations from the
-/// version vectors.
+/// How long to wait for a node's background work to finish before measuring. In this time, the node writes
+/// changed records to its database, and runs two rounds of removing the version vector entries that earlier
+/// restarts left behind.
 const QUIESCE_WAIT: Duration = Duration::from_secs(25);
 const MEASUREMENT_DURATION: Duration = Duration::from_secs(20);
 

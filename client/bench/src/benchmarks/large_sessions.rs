@@ -18,18 +18,19 @@ use crate::sessions::{self, LoginMode, NAMESPACE, SessionShape};
 use crate::workload::{Operation, OperationKind, Workload, WorkloadTarget, Zipf};
 
 const SESSION_COUNT: usize = 2_000;
-/// A cache size that lets all large sessions stay in memory until the next checkpoint.
+/// A cache size that lets all large sessions stay in memory until the node next writes changed records to its
+/// database.
 const CACHE_BYTES: u64 = 512 << 20;
 const CONCURRENCY: u32 = 64;
-/// The minimum duration of the write workload. It is long enough for checkpoints to reach their steady-state
-/// frequency.
+/// The minimum duration of the write workload. It is long enough for the node's periodic database writes
+/// (checkpoints) to reach their steady-state frequency.
 const WRITE_DURATION_MIN: Duration = Duration::from_secs(40);
 /// The name of the extra attribute that the workloads read and write.
 const ATTRIBUTE_NAME: &str = "step";
 const VALUE_BYTES: usize = 20;
 
-/// Measures typical, large and many-attribute sessions, each in a separate cluster, and reports the cost
-/// ratios.
+/// Measures the cost per request for typical sessions, large sessions and sessions with many attributes, each
+/// in a separate cluster. Reports the costs relative to typical sessions.
 pub(crate) async fn run(args: &BenchArgs, report: &mut Report) -> Result<(), CliError> {
     let typical = measure_request_costs(args, "session of 8 attributes, 0.5 KB", (8, 64), report).await?;
     let large = measure_request_costs(args, "session of 8 attributes, 50 KB", (8, 6_400), report).await?;
@@ -69,7 +70,7 @@ pub(crate) async fn run(args: &BenchArgs, report: &mut Report) -> Result<(), Cli
     Ok(())
 }
 
-/// The average cost of one request.
+/// The average server CPU time per read and per write, and the average disk output per write.
 struct RequestCosts {
     write_cpu_us: Option<f64>,
     read_cpu_us: Option<f64>,
@@ -124,6 +125,7 @@ async fn measure_request_costs(
     })
 }
 
+/// Sends a workload's requests as reads and writes of a single attribute, whatever the session's size.
 struct SingleAttributeTarget {
     client: Client,
     sessions: Arc<[SessionId]>,

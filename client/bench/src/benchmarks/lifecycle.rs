@@ -21,13 +21,14 @@ use crate::sessions::{self, SessionShape};
 use crate::targets::{ClientLibraryTarget, RequestTemplate};
 use crate::workload::{Workload, Zipf};
 
-/// A short delay between a session's expiry and its deletion, so that the benchmark waits a few minutes
-/// instead of 15.
+/// The delay between a session's expiry and its deletion, in milliseconds. It is shorter than the default, so
+/// that the benchmark waits a few minutes instead of 15 minutes.
 const REMOVAL_MARGIN_MS: u64 = 5_000;
 const SWEEP_INTERVAL_MS: u64 = 60_000;
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
-/// The number of consecutive samples with unchanged disk usage after which compaction counts as finished.
-/// They span more than a checkpoint plus the two checks that trigger a compaction.
+/// The number of consecutive samples with unchanged disk usage after which compaction counts as finished. The
+/// samples last longer than a node needs to start a compaction: one periodic database write (checkpoint),
+/// plus the two checks that trigger the compaction.
 const STABLE_SAMPLES_MIN: usize = 40;
 const WORKLOAD_DURATION_S: u64 = 20;
 /// The number of concurrent requests while creating sessions.
@@ -42,7 +43,8 @@ struct UsageSampler<'a> {
     phases: Vec<Phase>,
 }
 
-/// Runs the lifecycle benchmark with `args.sessions` sessions.
+/// Tracks a node's memory and disk usage while `args.sessions` sessions are created, read, updated, reloaded
+/// after a restart, and expire.
 pub(crate) async fn run(args: &BenchArgs, progress: &Progress, report: &mut Report) -> Result<(), CliError> {
     let count = args.sessions as usize;
     let engine = EngineSection {
@@ -106,7 +108,8 @@ pub(crate) async fn run(args: &BenchArgs, progress: &Progress, report: &mut Repo
 }
 
 impl UsageSampler<'_> {
-    /// Starts a new phase and samples usage until `work` completes.
+    /// Records the start of the benchmark phase named `phase`, and samples memory and disk usage until `work`
+    /// completes.
     async fn sample_during<T>(
         &mut self,
         phase: &'static str,
@@ -127,7 +130,8 @@ impl UsageSampler<'_> {
         }
     }
 
-    /// Samples usage until all sessions have expired and only their users' principal records remain.
+    /// Samples memory and disk usage until all sessions have expired and been deleted. One record for each of
+    /// the `user_count` users remains.
     async fn sample_until_expired(&mut self, user_count: usize) -> Result<(), CliError> {
         self.phases.push(Phase { name: "expire", start_s: self.started_at.elapsed().as_secs_f64() });
         loop {
@@ -139,8 +143,8 @@ impl UsageSampler<'_> {
         }
     }
 
-    /// Samples usage until the disk size stops changing, so that the peak includes the compaction that
-    /// follows expiry.
+    /// Samples memory and disk usage until the disk usage stops changing, so that the measured peak includes
+    /// the compaction that follows the sessions' expiry.
     async fn sample_until_disk_is_stable(&mut self) {
         self.phases.push(Phase { name: "compact", start_s: self.started_at.elapsed().as_secs_f64() });
         let mut before_mib = None;

@@ -8,11 +8,12 @@ use crate::bench_cluster::BenchCluster;
 use crate::report::Report;
 use crate::sessions::{self, LoginMode, SessionShape};
 
-/// Enough sessions to make the process's fixed memory overhead negligible.
+/// The number of sessions to create. It is large enough to make the process's fixed memory overhead
+/// negligible.
 const SESSION_COUNT: usize = 20_000;
 const CONCURRENCY: usize = 64;
-/// The design target for memory per session. Redis 7 needs 794 bytes for a session with 8 fields and 512
-/// bytes of data.
+/// The goal for memory per session, as shown in the report. For comparison, Redis 7 needs 794 bytes for a
+/// session with 8 fields and 512 bytes of data.
 const MEMORY_TARGET: &str = "≤ 675 for 8 fields, 512 bytes (0.85 × Redis)";
 
 /// Creates sessions with and without logins, and reports the memory and disk growth per session.
@@ -45,8 +46,8 @@ pub(crate) async fn run(
     Ok(())
 }
 
-/// Waits until checkpoints have written all records, and returns the database's growth since `before`, in
-/// bytes.
+/// Waits until the nodes have written all records to their databases, and returns the growth in disk usage
+/// since `before`, in bytes.
 async fn wait_for_disk_growth_bytes(
     cluster: &BenchCluster,
     client: &Client,

@@ -17,7 +17,8 @@ use crate::sessions::SessionShape;
 /// The number of connections that `redis-benchmark` opens.
 const CONNECTION_COUNT: u32 = 50;
 const PIPELINE_DEPTH: u32 = 16;
-/// The number of requests in one measurement, which takes a few seconds.
+/// The number of requests that `redis-benchmark` sends in one CPU time measurement. Sending them takes a few
+/// seconds.
 const REQUESTS_PER_MEASUREMENT: u32 = 2_000_000;
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(10);
 const STARTUP_POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -104,8 +105,9 @@ impl RedisServer {
         Ok(Some(redis))
     }
 
-    /// Stores the sessions in Redis as hashes with the same fields as the benchmark sessions. Keys are drawn
-    /// at random, so it sends ten requests per session to create nearly all of them.
+    /// Stores `sessions` sessions in Redis, as hashes with the same fields as the benchmark sessions.
+    /// `redis-benchmark` picks keys at random, so this sends ten requests per session to create nearly all of
+    /// them.
     pub(super) async fn populate(&self, sessions: u32, shape: SessionShape) -> Result<(), CliError> {
         let fields = (0..u64::from(shape.attribute_count))
             .flat_map(|field| [shape.attribute_name(field), filler_value(shape)]);
@@ -207,7 +209,8 @@ fn parse_throughput(csv: &str) -> Option<f64> {
     csv.lines().last()?.split("\",\"").find_map(|field| field.parse().ok())
 }
 
-/// Returns the session key pattern. `redis-benchmark` replaces `__rand_int__` with a random session number.
+/// Returns the Redis key pattern for sessions. `redis-benchmark` replaces `__rand_int__` with a random
+/// session number.
 fn key_pattern() -> String {
     "session:__rand_int__".to_owned()
 }

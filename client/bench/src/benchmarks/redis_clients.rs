@@ -13,25 +13,28 @@ use crate::report::Report;
 use crate::{SINGLE_REGION, procfs};
 
 const VALUE_BYTES: usize = 512;
-/// `redis-benchmark` replaces `__rand_int__` with 12 digits, which gives the keys the shape of Express sessions.
+/// The Redis key pattern for sessions with a non-JSON value. `redis-benchmark` replaces `__rand_int__` with
+/// 12 digits, which makes the keys as long as those of Express sessions.
 const KEY: &str = "sess:0123456789abcdefghij__rand_int__";
 const JSON_KEY: &str = "sess:json456789abcdefghij__rand_int__";
-/// The beginning of an Express session in JSON. Each write changes its `views` field.
+/// The beginning of an Express session in JSON. `redis-benchmark` puts a random number into the `views`
+/// field, so each write changes that field.
 const JSON_PREFIX: &str =
     r#"{"cookie":{"originalMaxAge":600000,"httpOnly":true,"path":"/"},"views":"__rand_int__","cart":""#;
 const TTL_S: &str = "3600";
 const THROUGHPUT_KEY_COUNT: u32 = 10_000;
-/// The number of keys in the first memory measurement.
+/// The number of keys that are stored before memory usage is first measured.
 const MEMORY_KEY_COUNT: u32 = 200_000;
 const ADDITIONAL_MEMORY_KEY_COUNT: u32 = 400_000;
-/// The pipeline depths to test, each with its throughput targets for `SET` and `GET`.
+/// The pipeline depths to test, as (depth, goal for `SET`, goal for `GET`). Each goal is a ratio of the
+/// node's throughput to that of Redis.
 const PIPELINE_CASES: [(u32, &str, &str); 2] = [(1, "≥ 1", "≥ 1"), (PIPELINE_DEPTH, "≥ 1.1", "≥ 1.3")];
 const UNPIPELINED_REQUESTS_PER_ROUND: u32 = 20_000;
 const PIPELINE_DEPTH: u32 = 16;
-/// The number of rounds over which the median throughput ratio is taken. The servers alternate in short
-/// rounds, because a shared machine's speed varies from second to second.
+/// The number of measurement rounds, of which the median throughput ratio is reported. Each short round
+/// measures the node and then Redis, because a shared machine's speed varies from second to second.
 const ROUNDS: usize = 15;
-/// A node counts as idle if it uses less CPU time than this during one `CHECKPOINT_WAIT`, in microseconds.
+/// The CPU time, in microseconds, that a node must stay below during one `CHECKPOINT_WAIT` to count as idle.
 const IDLE_CPU_THRESHOLD_US: u64 = 200_000;
 const IDLE_CHECKS_MAX: usize = 20;
 
@@ -90,8 +93,8 @@ async fn compare_throughput(servers: ServerConnectionArgs<'_>, report: &mut Repo
     Ok(())
 }
 
-/// Compares `SET` throughput with a Redis server that has its append-only file enabled, because a node also
-/// logs its writes.
+/// Compares the node's `SET` throughput with that of a Redis server that has its append-only file (AOF)
+/// enabled. That comparison is fairer, because a node also logs its writes.
 async fn compare_throughput_with_aof(
     servers: ServerConnectionArgs<'_>,
     report: &mut Report,
@@ -157,8 +160,8 @@ async fn compare_memory(
     Ok(())
 }
 
-/// Waits for the checkpoint and compaction that follow heavy writes, because both use extra memory while they
-/// run.
+/// Waits until the node's CPU usage drops after heavy writes. Until then, the node is writing records to its
+/// database and compacting it, which temporarily uses extra memory.
 async fn wait_until_idle(cluster: &BenchCluster) {
     tokio::time::sleep(2 * CHECKPOINT_WAIT).await;
     for _ in 0..IDLE_CHECKS_MAX {

@@ -18,7 +18,8 @@ use crate::workload::{Workload, Zipf};
 const SESSION_COUNT: usize = 10_000;
 const REPLICA_COUNT: u16 = 3;
 
-/// Compares a single-node region with a three-node region in which every node stores every session.
+/// Compares the CPU time per write in a single-node region with that in a three-node region, in which every
+/// node stores every session.
 pub(crate) async fn run(args: &BenchArgs, report: &mut Report) -> Result<(), CliError> {
     let (single_node_us, _) = measure_write_cpu_us(args, 1, report).await?;
     let (replicated_us, echo_us) = measure_write_cpu_us(args, REPLICA_COUNT, report).await?;
@@ -30,8 +31,9 @@ pub(crate) async fn run(args: &BenchArgs, report: &mut Report) -> Result<(), Cli
     Ok(())
 }
 
-/// Returns the CPU time of all nodes per write and, if measured, the echo server's CPU time per message of
-/// the same size. Both are in microseconds.
+/// Measures a region with `nodes` nodes, and returns two CPU times in microseconds. The first is the total of
+/// all nodes per write. The second is the echo server's time per message of the same size, or `None` if the
+/// echo server was not measured.
 async fn measure_write_cpu_us(
     args: &BenchArgs,
     nodes: u16,

@@ -14,8 +14,8 @@ const REGIONS: [&str; 5] = ["eu", "us", "ap", "sa", "af"];
 /// The cluster sizes to measure, as (regions, nodes per region). More processes would overload a small
 /// machine, so larger clusters are left to the simulator.
 const CLUSTER_SIZES: [(usize, u16); 3] = [(1, 3), (3, 3), (5, 5)];
-/// The number of sessions created in each region, so that every partition's version vector has entries from
-/// all regions.
+/// The number of sessions to create in each region. It is large enough that every partition has writes from
+/// all regions, which makes the replication metadata (version vectors) realistic.
 const SESSIONS_PER_REGION: usize = 1_000;
 
 pub(crate) async fn run(args: &BenchArgs, progress: &Progress, report: &mut Report) {

@@ -11,7 +11,7 @@ use crate::bench_cluster::BenchCluster;
 
 const SCRAPE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Scrapes a node's metrics once per second, and returns the first error.
+/// Scrapes a node's metrics once per second until a scrape fails, and returns that error.
 pub(super) async fn scrape_until_error(address: &str) -> CliError {
     loop {
         if let Err(error) = scrape(address).await {
@@ -21,7 +21,8 @@ pub(super) async fn scrape_until_error(address: &str) -> CliError {
     }
 }
 
-/// Returns the total bytes that all nodes have sent to each other for `purpose`, such as `gossip`.
+/// Returns the total bytes that all nodes have sent to each other for one kind of traffic. `purpose` is the
+/// metric's label value, such as `gossip` or `repair`.
 pub(super) async fn sent_bytes(cluster: &BenchCluster, purpose: &str) -> Result<f64, CliError> {
     let series = format!("sojourn_sent_bytes_total{{purpose=\"{purpose}\"}} ");
     let mut sum = 0.0;

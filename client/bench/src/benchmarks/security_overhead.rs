@@ -15,11 +15,11 @@ use crate::targets::{ClientLibraryTarget, RequestTemplate};
 use crate::workload::{Workload, Zipf};
 
 const SESSION_COUNT: usize = 10_000;
-/// The number of measurement rounds. The two clusters alternate, because a shared machine's speed varies from
-/// minute to minute.
+/// The number of measurement rounds. Each round measures the cluster without the security features and then
+/// the cluster with them, because a shared machine's speed varies from minute to minute.
 const ROUNDS: usize = 3;
 
-/// One of the two clusters being compared, with its accumulated CPU costs.
+/// A cluster with or without the security features, and the CPU costs measured on it so far.
 struct ComparedCluster {
     name: &'static str,
     cluster: BenchCluster,
@@ -28,8 +28,8 @@ struct ComparedCluster {
     cpu_costs_us: [f64; 3],
 }
 
-/// Compares clusters with and without access control, rate limiting and the audit log, and then measures disk
-/// encryption.
+/// Compares the CPU time per request of clusters with and without access control, rate limiting and the audit
+/// log. Then measures the CPU overhead of disk encryption.
 pub(crate) async fn run(args: &BenchArgs, report: &mut Report) -> Result<(), CliError> {
     let regions = || SINGLE_REGION.map(String::from).to_vec();
     let mut clusters = [

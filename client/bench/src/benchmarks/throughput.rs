@@ -24,8 +24,8 @@ pub(crate) const PARTS: [Part; 7] =
     // `Redis` is listed because its gRPC comparison uses the same sessions and connections as the others.
     [Part::Unary, Part::Reads, Part::Scraped, Part::Writes, Part::Synced, Part::Redis, Part::Mix];
 
-/// The concurrency for the comparison with Redis. It is close to the 800 requests that `redis-benchmark`
-/// keeps in flight.
+/// The number of concurrent requests that the node receives in the comparison with Redis. It is close to the
+/// 800 requests that `redis-benchmark` keeps in flight.
 const REDIS_COMPARISON_CONCURRENCY: u32 = 640;
 
 /// The single-region throughput benchmarks, with the sessions and connections that they share.
@@ -36,7 +36,7 @@ pub(crate) struct ThroughputBenchmarks<'a> {
     channel: Channel,
     template: RequestTemplate,
     session_distribution: Arc<Zipf>,
-    /// The message sizes of a read and of a write, in that order.
+    /// The request and response sizes of a read, and then those of a write.
     message_sizes: (MessageSizes, MessageSizes),
     echo: Option<EchoProcess>,
 }
@@ -231,7 +231,8 @@ impl<'a> ThroughputBenchmarks<'a> {
         Ok(())
     }
 
-    /// Compares the CPU time per request with that of Redis, both at high concurrency.
+    /// Compares the node's CPU time per request with that of Redis. Both servers are measured with hundreds
+    /// of concurrent requests.
     async fn compare_with_redis(&self, report: &mut Report) -> Result<(), CliError> {
         let Some(redis) = RedisServer::start(self.cluster.state(), Persistence::None).await? else {
             report

@@ -1,4 +1,6 @@
-//! Measures the cross-region traffic per touch, with and without coalescing.
+//! Measures the cross-region traffic per touch (a request that extends a session's idle timeout), with and
+//! without coalescing. With coalescing, a node replicates at most one touch of a session per 1/20 of its idle
+//! timeout.
 
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 use std::time::Duration;
@@ -19,41 +21,47 @@ const SESSION_COUNT: u32 = 2_000;
 const REQUEST_INTERVAL_MS_MEAN: u64 = 400;
 const REQUEST_INTERVAL_MS_MIN: u64 = 200;
 const REQUEST_INTERVAL_MS_MAX: u64 = 600;
-/// On average, one in this many requests is a read. The rest are touches.
+/// On average, one in this many requests is a read. The rest are touches, which extend the session's idle
+/// timeout.
 const REQUESTS_PER_READ: u32 = 10;
-/// An idle timeout at which every touch is replicated. Touches are coalesced within 1/20 of the idle timeout,
-/// which here is shorter than any request interval.
+/// An idle timeout so short that every touch (extension of the timeout) is replicated. A node skips a touch
+/// only within 1/20 of the idle timeout after the previous one, and here all requests are further apart than
+/// that.
 const SHORT_IDLE_TIMEOUT_MS: u64 = 3_000;
-/// An idle timeout at which most touches are coalesced. It models the default of 30 minutes with one click
-/// every 10 seconds, sped up 25 times.
+/// An idle timeout so long that a node skips most touches (extensions of the timeout) instead of replicating
+/// them. It models the default of 30 minutes with one click every 10 seconds, sped up 25 times.
 const LONG_IDLE_TIMEOUT_MS: u64 = REQUEST_INTERVAL_MS_MEAN * 180;
-/// The period over which the sessions are created. It equals one coalescing window, so that replicated
-/// touches are spread evenly over time.
+/// The period over which the sessions are created. It equals the minimum interval between a session's
+/// replicated touches (1/20 of the idle timeout), so that those touches are spread evenly over time.
 const RAMP_UP_DURATION: Duration = Duration::from_millis(LONG_IDLE_TIMEOUT_MS / 20);
 /// The time from creating the first session until all sessions are active.
 const WARMUP: Duration = RAMP_UP_DURATION.saturating_add(Duration::from_secs(1));
-/// How long traffic is measured. It covers three coalescing windows of the long idle timeout.
+/// How long traffic is measured. It is long enough for each session to replicate about three touches, even
+/// with `LONG_IDLE_TIMEOUT_MS`.
 const MEASUREMENT_DURATION: Duration = Duration::from_secs(12);
 
 const PHASE_MEASURING: u8 = 1;
 const PHASE_FINISHED: u8 = 2;
 
-/// The benchmark phase and the touch counters, shared by all simulated users.
+/// The state that all simulated users share: whether the measurement is running, and how many touch requests
+/// it has counted.
 #[derive(Default)]
 struct TouchCounters {
     phase: AtomicU8,
     touches: AtomicU64,
-    /// The number of touches that extended a deadline. Other touches change nothing and are not replicated.
+    /// The number of touch requests that moved their session's expiry time. The other touches changed
+    /// nothing, so they were not replicated.
     replicated_touches: AtomicU64,
 }
 
 struct TouchTraffic {
     bytes_per_touch: f64,
-    /// The fraction of touches that were replicated, from 0 to 1.
+    /// The fraction of touch requests that were replicated to other regions, from 0 to 1.
     replicated_fraction: f64,
 }
 
-/// Measures the traffic per touch without coalescing and then with coalescing.
+/// Measures the cross-region traffic per touch (extension of a session's idle timeout): first when every
+/// touch is replicated, and then when most are skipped.
 pub(super) async fn run(benchmarks: &CrossRegionBenchmarks<'_>, report: &mut Report) -> Result<(), CliError> {
     let uncoalesced = measure_touch_traffic(benchmarks, SHORT_IDLE_TIMEOUT_MS).await?;
     let coalesced = measure_touch_traffic(benchmarks, LONG_IDLE_TIMEOUT_MS).await?;
@@ -91,8 +99,8 @@ async fn measure_touch_traffic(
     })
 }
 
-/// Waits for the warm-up, runs the measurement phase, and returns the bytes sent during it, excluding idle
-/// traffic.
+/// Waits for the warm-up, runs the measurement, and returns the cross-region bytes sent during it. Subtracts
+/// the background traffic that an idle cluster sends.
 async fn measure_sent_bytes(
     benchmarks: &CrossRegionBenchmarks<'_>,
     counters: &TouchCounters,

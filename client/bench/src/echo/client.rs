@@ -18,9 +18,11 @@ use tonic::{Request, Streaming};
 use super::codec::{RawBytesCodec, STREAM_PATH, UNARY_PATH, build_request};
 use crate::workload::{Operation, WorkloadTarget};
 
-/// The number of streams to open. It matches the client library's number of streams per node.
+/// The number of gRPC streams to open to the echo server. It equals the client library's default number of
+/// streams per node, so that the results are comparable.
 const STREAM_COUNT: usize = 2;
-/// The capacity of each stream's request queue. It is larger than the expected number of concurrent workers.
+/// The capacity of each stream's request queue. It exceeds the maximum number of concurrent workers, so the
+/// queue never fills up.
 const QUEUED_REQUESTS_MAX: usize = 1 << 17;
 
 /// The sizes of a request and its response.
@@ -32,7 +34,7 @@ pub(crate) struct MessageSizes {
     pub(crate) response_bytes: usize,
 }
 
-/// A workload target that sends one unary request to the echo server per operation.
+/// Sends each of a workload's operations to the echo server as one unary gRPC request.
 pub(crate) struct UnaryEchoTarget {
     channel: Channel,
     request: Bytes,
@@ -65,7 +67,7 @@ impl WorkloadTarget for UnaryEchoTarget {
     }
 }
 
-/// A workload target that sends one message on a long-lived stream to the echo server per operation.
+/// Sends each of a workload's operations to the echo server as one message on a long-lived gRPC stream.
 pub(crate) struct StreamingEchoTarget {
     streams: Vec<EchoStream>,
     next_stream_index: AtomicUsize,
@@ -75,7 +77,8 @@ pub(crate) struct StreamingEchoTarget {
 /// One bidirectional stream to the echo server. Responses arrive in request order.
 struct EchoStream {
     requests: mpsc::Sender<Bytes>,
-    /// One sender per in-flight request, in request order, which wakes the worker when its response arrives.
+    /// One channel sender per request in flight, oldest first. Each sender wakes the worker that waits for
+    /// that request's response.
     waiters: Arc<Mutex<VecDeque<oneshot::Sender<()>>>>,
 }
 
@@ -124,8 +127,8 @@ impl EchoStream {
     }
 }
 
-/// Wakes the oldest waiter for each response. If the stream ends or a response has the wrong size, all
-/// remaining waiters fail.
+/// Wakes the longest-waiting worker for each response, because responses arrive in request order. If the
+/// stream ends or a response has the wrong size, fails all requests that are still waiting.
 async fn dispatch_responses(
     mut responses: Streaming<Bytes>,
     response_bytes: usize,

@@ -22,8 +22,8 @@ pub(crate) use self::client::{MessageSizes, StreamingEchoTarget, UnaryEchoTarget
 use super::{procfs, tls};
 use crate::args::EchoArgs;
 
-/// Runs the echo server in this process until stdin is closed. Prints the listening address for the parent
-/// process.
+/// Runs the echo server in this process until stdin is closed. Prints the listening address to stdout, where
+/// the parent benchmark process reads it.
 pub async fn run(args: EchoArgs, output: &Output) -> Result<(), CliError> {
     let tls = tls::server_config(&args.ca, &args.cert, &args.key)?;
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))

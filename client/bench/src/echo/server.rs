@@ -65,7 +65,8 @@ async fn accept_tls_connections(
 /// A gRPC service that responds with as many bytes as each request asks for.
 #[derive(Clone)]
 struct EchoService {
-    /// A preallocated buffer. Each response is a slice of it, so responding allocates no payload.
+    /// A preallocated buffer. Each response is a slice of this buffer, so the server does not allocate memory
+    /// for response bodies.
     response_buffer: Bytes,
 }
 

@@ -1,11 +1,11 @@
-//! Arguments of `soak`.
+//! The command-line arguments of `sojourn soak`.
 
 use std::time::Duration;
 
 use clap::Args;
 use sojourn_files::quantity::parse_duration;
 
-/// Users at work.
+/// The command-line arguments of `sojourn soak`, which runs simulated users and then checks for lost writes.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "\
 Examples:

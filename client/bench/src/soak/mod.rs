@@ -21,7 +21,8 @@ use tokio::task::JoinSet;
 use self::user::{SimulatedUser, TrackedSession};
 use crate::soak::args::SoakArgs;
 
-/// The timeout of each request. It is longer than a node takes to restart.
+/// The timeout of each request. It is longer than a node takes to restart, so that a request can outlast a
+/// restart.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Statistics about the requests that simulated users have sent.
@@ -34,12 +35,15 @@ pub(crate) struct RequestStats {
     /// The number of counter increments whose outcome is unknown, because the node became unavailable or the
     /// request timed out.
     unknown: u64,
-    /// The number of writes that were applied, but that a local quorum did not confirm in time.
+    /// The number of writes that were applied, but that a majority of the region's replicas did not confirm
+    /// in time.
     partial: u64,
+    /// The highest latency of any request, in milliseconds.
     slowest_ms: u64,
 }
 
-/// The numbers of incorrect sessions that the final verification found in one region.
+/// Counts of the sessions that the soak test's final check found to be incorrect in one region, by kind of
+/// error.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub(crate) struct RegionAnomalies {
     /// The number of sessions that are missing, unreadable or lack an acknowledged write.
@@ -50,17 +54,20 @@ pub(crate) struct RegionAnomalies {
     back: usize,
 }
 
-/// The result of a soak test: its request statistics and the anomalies in each region.
+/// The result of a soak test: its request statistics, and the number of incorrect sessions in each region.
 #[derive(Clone, Debug, Serialize)]
 struct SoakReport {
     #[serde(flatten)]
     calls: RequestStats,
+    /// The number of sessions without an acknowledged logout.
     sessions: usize,
+    /// The number of sessions whose logout was acknowledged.
     ended_sessions: usize,
     regions: BTreeMap<String, RegionAnomalies>,
 }
 
-/// Runs simulated users until the duration elapses or a signal arrives, and then verifies every region.
+/// Runs simulated users until the duration elapses or the process receives Ctrl-C or SIGTERM. Then verifies
+/// that every region has all acknowledged writes.
 pub async fn run(location: &ClusterLocation, args: SoakArgs, output: &Output) -> Result<(), CliError> {
     let state = location.load_state().await?;
     let stop = Arc::new(AtomicBool::new(false));

@@ -11,20 +11,23 @@ use tokio::time::MissedTickBehavior;
 
 use super::{RequestStats, elapsed_ms};
 
-/// The name of the counter that is incremented on each visit to a session.
+/// The name of the session counter that a simulated user increments each time it uses a session.
 pub(super) const VISITS_COUNTER: &str = "visits";
 
-/// The time between a user's rounds. Each round sends up to five requests.
+/// The interval between a simulated user's rounds of activity. In each round, the user sends up to five
+/// requests.
 const ROUND_INTERVAL: Duration = Duration::from_millis(50);
 
-/// A user who has more live sessions than this revokes the oldest one.
+/// The maximum number of live sessions per simulated user. Above this limit, the user revokes its oldest
+/// session.
 const LIVE_SESSIONS_MAX: usize = 200;
 
-/// A user revokes a session once in this many rounds even below [`LIVE_SESSIONS_MAX`], so that short runs
-/// also check logouts.
+/// A simulated user logs out once in this many rounds of activity, even if it has fewer than
+/// [`LIVE_SESSIONS_PER_USER_MAX`] sessions. Short runs therefore check logouts too.
 const ROUNDS_PER_LOGOUT: usize = 4;
 
-/// The maximum number of sessions that a user creates. Later rounds reuse the existing sessions.
+/// The maximum number of sessions that a simulated user creates in total. After that, the user only reuses
+/// its existing sessions.
 const SESSIONS_MAX: usize = 20_000;
 
 /// The consistency level of creates, increments and logouts. A quorum ensures that losing one node loses no
@@ -41,13 +44,14 @@ enum RevocationState {
     Unknown,
 }
 
-/// A session's expected state, based on the responses that its user received.
+/// A session's expected state, based on the responses that its simulated user received.
 #[derive(Clone, Debug)]
 pub(crate) struct TrackedSession {
     pub(super) id: SessionId,
     /// The number of acknowledged increments of the session's counter.
     acknowledged_visits: i64,
-    /// The number of increments that returned an error, and that may still have been applied.
+    /// The number of increments of the session's counter that returned an error, but may still have been
+    /// applied.
     unacknowledged_visits: i64,
     revocation: RevocationState,
 }
@@ -65,8 +69,8 @@ impl TrackedSession {
         self.revocation == RevocationState::Revoked
     }
 
-    /// Compares the visit count that a region returned with the expected state, and returns any anomaly.
-    /// `visits` is `None` if the region does not have the session.
+    /// Compares the session's counter in one region with the acknowledged writes, and returns any
+    /// contradiction. `visits` is the counter's value, or `None` if the region reports no live session.
     pub(super) fn detect_anomaly(&self, visits: Option<i64>) -> Option<SessionAnomaly> {
         match (self.revocation, visits) {
             (RevocationState::Revoked, Some(_)) => Some(SessionAnomaly::Resurrected),
@@ -89,7 +93,7 @@ pub(super) struct SimulatedUser {
     namespace: String,
     stats: RequestStats,
     sessions: Vec<TrackedSession>,
-    /// The number of sessions at the start of `sessions` for which a revocation has been sent.
+    /// The number of sessions that this user has tried to revoke. They are the first entries of `sessions`.
     revoked_count: usize,
 }
 
@@ -172,8 +176,9 @@ impl RequestStats {
         outcome.map_err(|error| self.record_error(&error)).ok()
     }
 
-    /// Sends a counter increment and records its outcome. An increment is never retried on another node,
-    /// because it could be applied twice, so a lost response counts as unknown instead of failed.
+    /// Awaits a counter increment and records its outcome. A lost response counts as an unknown outcome
+    /// instead of a failure, because the client does not retry an increment at another node, which could
+    /// apply it twice.
     async fn track_increment<T>(&mut self, request: impl Future<Output = Result<T, Error>>) -> Option<T> {
         match self.time_request(request).await {
             Err(Error::Unavailable(_) | Error::DeadlineExceeded) => {

@@ -14,8 +14,9 @@ const BATCH_SIZE: usize = 200;
 /// How long to wait for replication to deliver outstanding writes, in milliseconds.
 const REPLICATION_TIMEOUT_MS: u64 = 60_000;
 
-/// Reads all tracked sessions from the client's region and counts the anomalies. Rereads incorrect sessions
-/// until they are correct or `REPLICATION_TIMEOUT_MS` elapses.
+/// Reads the simulated users' sessions from the client's region, and counts those that contradict the
+/// acknowledged writes. Replication may lag, so incorrect sessions are read again until they are correct or
+/// `REPLICATION_TIMEOUT_MS` elapses.
 pub(super) async fn verify_region(
     client: &Client,
     namespace: &str,

@@ -1,4 +1,5 @@
-//! The load generator: concurrent workers that send requests to a target, in a closed or an open loop.
+//! The load generator: concurrent workers that send requests either at a fixed rate (an open loop) or as fast
+//! as responses arrive (a closed loop).
 
 mod recorder;
 #[cfg(test)]
@@ -31,18 +32,19 @@ pub(crate) enum OperationKind {
     Read,
     /// Writes one attribute.
     Write,
-    /// Extends a session's idle deadline.
+    /// Extends a session's idle timeout without changing its content.
     Touch,
 }
 
-/// One request that a worker sends to the target.
+/// One request that a load generator worker sends to the system under test.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Operation {
     /// Whether to read, write or touch the session.
     pub(crate) kind: OperationKind,
-    /// The index of the session to use.
+    /// The position of the request's session in the list of benchmark sessions.
     pub(crate) session_index: usize,
-    /// The worker's count of earlier operations. Writes use it to vary the attribute and its value.
+    /// The number of operations that the same worker sent before this one. Writes use it to vary the
+    /// attribute and its value.
     pub(crate) sequence_number: u64,
 }
 
@@ -57,14 +59,14 @@ pub(crate) trait WorkloadTarget: Send + Sync + 'static {
 pub(crate) struct Workload {
     /// The number of concurrent workers. Each worker has at most one request in flight.
     pub(crate) concurrency: u32,
-    /// The requests per second of an open loop. `None` selects a closed loop, in which each worker sends its
-    /// next request as soon as it has a response.
+    /// The fixed rate at which requests are sent, per second, regardless of responses (an open loop). With
+    /// `None`, each worker sends its next request as soon as it has a response (a closed loop).
     pub(crate) offered_rate_per_s: Option<u32>,
     /// How long the workload runs before the measurement starts.
     pub(crate) warmup: Duration,
     /// How long the measurement lasts, excluding the warm-up.
     pub(crate) duration: Duration,
-    /// The proportions of reads, writes and touches.
+    /// The relative weights of read, write and touch requests.
     pub(crate) mix: Mix,
     /// The distribution from which each request's session is drawn.
     pub(crate) session_distribution: Arc<Zipf>,
@@ -73,8 +75,8 @@ pub(crate) struct Workload {
 /// The raw results of running a workload.
 #[derive(Debug)]
 pub(crate) struct Measurement {
-    /// The latencies of successful requests, in microseconds. In an open loop, latency counts from the
-    /// scheduled send time.
+    /// The latencies of successful requests, in microseconds. If requests are sent at a fixed rate, latency
+    /// counts from the scheduled send time, so it includes queuing.
     pub(crate) latency_us: Histogram<u64>,
     /// The number of failed requests.
     pub(crate) errors: u64,
@@ -110,12 +112,14 @@ struct WorkloadRun<T> {
     recorder: Recorder,
     phase: AtomicU8,
     started_at: Instant,
-    /// The number of requests that workers have claimed from the open-loop schedule.
+    /// The number of requests that workers have taken from the fixed-rate schedule. It determines the next
+    /// request's send time.
     claimed_requests: AtomicU64,
 }
 
 impl Workload {
-    /// Creates a closed-loop workload with the concurrency, warm-up and duration in `args`.
+    /// Creates a workload with the concurrency, warm-up and duration in `args`. It has no fixed rate: each
+    /// worker sends its next request as soon as it has a response.
     pub(crate) fn new(args: &BenchArgs, mix: Mix, session_distribution: Arc<Zipf>) -> Self {
         let BenchArgs { callers: concurrency, warmup, seconds, .. } = *args;
         Self {
@@ -204,8 +208,9 @@ impl<T: WorkloadTarget> WorkloadRun<T> {
 
     /// Waits until the next request should be sent, and returns its scheduled time.
     ///
-    /// An open loop's schedule does not depend on responses. If no worker is free, the request is sent late
-    /// and the delay counts as latency, which avoids coordinated omission.
+    /// With a fixed request rate, the schedule does not depend on responses. If no worker is free, the
+    /// request is sent late and the delay counts as latency. A slow server therefore cannot hide its delays
+    /// (coordinated omission).
     async fn wait_for_next_send_time(&self) -> Instant {
         let Some(rate) = self.workload.offered_rate_per_s else { return host::now() };
         let number = self.claimed_requests.fetch_add(1, Ordering::Relaxed);

@@ -6,7 +6,8 @@ use std::time::Duration;
 use hdrhistogram::Histogram;
 use parking_lot::Mutex;
 
-/// The number of histograms. Workers share them, so that memory usage does not grow with concurrency.
+/// The number of latency histograms. Workers share them instead of having one each, so that memory usage does
+/// not grow with the number of workers.
 const SHARD_COUNT: usize = 16;
 /// The largest latency that a histogram can record, in microseconds. Longer latencies are clamped to it.
 const LATENCY_US_MAX: u64 = 60_000_000;
@@ -50,8 +51,8 @@ impl Recorder {
         }
     }
 
-    /// Merges the histograms of all shards and returns them with the error count. Clears the stored first
-    /// error.
+    /// Merges all workers' latencies into one histogram, and returns it with the error count and the first
+    /// error message. That message is moved out of the recorder.
     pub(super) fn merge_shards(&self) -> Result<RecordedTotals, hdrhistogram::CreationError> {
         let mut latency_us = new_latency_histogram()?;
         for shard in &self.shards {
@@ -66,7 +67,7 @@ impl Recorder {
     }
 }
 
-/// Creates an empty histogram for latencies from 1 µs to `LATENCY_US_MAX`.
+/// Creates an empty histogram for latencies from 1 µs to `RECORDABLE_LATENCY_US_MAX`.
 pub(crate) fn new_latency_histogram() -> Result<Histogram<u64>, hdrhistogram::CreationError> {
     Histogram::new_with_bounds(1, LATENCY_US_MAX, SIGNIFICANT_DIGITS)
 }

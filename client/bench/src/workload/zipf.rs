@@ -10,8 +10,8 @@ pub(crate) struct Zipf {
 }
 
 impl Zipf {
-    /// Creates a distribution over `ranks` ranks (at least one). An exponent of 0 gives a uniform
-    /// distribution.
+    /// Creates a distribution over `ranks` items (at least one). A higher `exponent` favors the first items
+    /// more, and 0 gives a uniform distribution.
     pub(crate) fn new(ranks: usize, exponent: f64) -> Self {
         let mut sum = 0.0;
         let weight = |rank: usize| {
@@ -21,7 +21,7 @@ impl Zipf {
         Self { cumulative_weights: (1..=ranks.max(1)).map(weight).collect() }
     }
 
-    /// Returns a random zero-based rank.
+    /// Returns the zero-based index of a random item. Index 0 is the most likely.
     pub(crate) fn sample(&self, rng: &mut impl Rng) -> usize {
         let total = self.cumulative_weights.last().copied().unwrap_or(0.0);
         let point = rng.random::<f64>() * total;

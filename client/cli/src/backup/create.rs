@@ -17,8 +17,8 @@ use crate::args::BackupArgs;
 use crate::export::{ExportKey, VerifiedExportFile, export_namespace, read_export_key};
 use crate::time_format::{format_datetime, format_file_timestamp};
 
-/// The revocation lag, in milliseconds, above which the backup warns that a region's recent logouts may be
-/// missing.
+/// The backup prints a warning if the nodes are further behind on a region's logouts than this many
+/// milliseconds, because those logouts may be missing from it.
 const LAG_WARNING_THRESHOLD_MS: u64 = 10_000;
 
 pub(crate) async fn backup(
@@ -61,8 +61,8 @@ pub(crate) async fn backup(
     Ok(())
 }
 
-/// Returns, for each region, the Unix time in milliseconds up to which its logouts have reached every active
-/// node that responds. The value is `None` if the region's revocation lag is unknown.
+/// Returns a Unix time in milliseconds for each region. All of the region's logouts before that time have
+/// reached every active node that responds. The value is `None` if the nodes cannot report it.
 async fn fetch_logout_watermarks(
     client: &Client,
     members: &[Member],

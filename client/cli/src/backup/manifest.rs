@@ -14,7 +14,7 @@ use crate::export::ExportKey;
 pub(super) const MANIFEST_FILE_NAME: &str = "manifest.json";
 const MANIFEST_VERSION: u32 = 1;
 
-/// A backup's origin, timestamps and list of files.
+/// Describes a backup: the cluster that it came from, when it was taken, and its files.
 #[derive(Deserialize, Serialize)]
 pub(super) struct Manifest {
     pub(super) cluster_id: String,
@@ -22,8 +22,8 @@ pub(super) struct Manifest {
     pub(super) began_at_ms: u64,
     /// When the backup finished, in milliseconds since the Unix epoch.
     pub(super) finished_at_ms: u64,
-    /// For each region, the Unix time in milliseconds up to which the backup contains all of that region's
-    /// logouts. `None` if the nodes could not report it.
+    /// A Unix time in milliseconds for each region. The backup contains all logouts that the region accepted
+    /// before that time. The value is `None` if the nodes could not report it.
     pub(super) logouts_until_ms: BTreeMap<String, Option<u64>>,
     pub(super) files: Vec<ManifestEntry>,
 }
@@ -43,10 +43,10 @@ pub(super) struct ManifestEntry {
 #[derive(Deserialize, Serialize)]
 struct SignedManifest<M> {
     version: u32,
-    /// The manifest that `mac` authenticates.
+    /// The backup's manifest, which the `mac` field authenticates.
     backup: M,
-    /// The MAC of `backup`, in hexadecimal. It is computed over compact JSON, so line endings and indentation
-    /// do not affect it.
+    /// The message authentication code (MAC) of the manifest, in hexadecimal. It is computed over compact
+    /// JSON, so line endings and indentation do not affect it.
     mac: String,
 }
 

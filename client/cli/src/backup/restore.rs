@@ -14,9 +14,10 @@ use crate::args::RestoreArgs;
 use crate::export::{LATER_LOGOUTS_WARNING, import_files, read_export_key, report_import_counts};
 use crate::time_format::{format_datetime, format_relative_time};
 
-/// Verifies the given backups, and imports them unless `--verify` is set.
+/// Verifies the given backups and imports them. With `--verify`, only verifies them.
 ///
-/// Calls `resolve_target` only to import, so that a backup can be verified on a machine without a cluster.
+/// `resolve_target` is called only for an import, so that a backup can be verified on a machine without a
+/// cluster.
 pub(crate) async fn restore(
     resolve_target: impl FnOnce() -> Result<ClusterLocation, CliError>,
     args: RestoreArgs,
@@ -50,8 +51,8 @@ pub(crate) async fn restore(
     }
 }
 
-/// Prints the sources, which must be sorted newest first, and warns that later logouts are missing. Returns
-/// the same list as JSON.
+/// Prints a table of the backups to restore, and warns that they lack any logout made after the newest one.
+/// Returns the list of backups as JSON. `restore_sources` must be sorted newest first.
 fn print_sources(restore_sources: &[RestoreSource], output: &Output) -> serde_json::Value {
     let now_ms = host::unix_ms();
     let mut table = Table::new(["BACKUP", "CREATED", "RECORDS", "TOMBSTONES"]);

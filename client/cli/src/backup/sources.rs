@@ -8,17 +8,17 @@ use sojourn_toolkit::progress::Progress;
 use super::manifest::{MANIFEST_FILE_NAME, Manifest};
 use crate::export::{ExportKey, VerifiedExportFile};
 
-/// A verified backup or standalone export file.
+/// A backup directory or a standalone export file that has been verified and can be restored.
 pub(super) struct RestoreSource {
     pub(super) path: PathBuf,
     pub(super) began_at_ms: u64,
-    /// The Unix time in milliseconds up to which this source contains the logouts of all regions, or `None`
+    /// The Unix time in milliseconds up to which this backup contains the logouts of all regions, or `None`
     /// if unknown.
     pub(super) logouts_until_ms: Option<u64>,
     pub(super) files: Vec<VerifiedExportFile>,
 }
 
-/// Finds and verifies the sources at `path`, which may be a backup, an export file, or a directory that
+/// Finds and verifies the backups to restore. `path` may be a backup, an export file, or a directory that
 /// contains several of them.
 pub(super) fn find_sources(
     path: &Path,

@@ -7,7 +7,8 @@ use sojourn_toolkit::output::Output;
 
 use crate::args::AccessCommand;
 
-/// Reports whether a grants file allows a client to call a method, and fails if it does not.
+/// Prints whether a grants file (the access control rules) allows a client to call a gRPC method. Returns an
+/// error if access is denied.
 pub(crate) fn run(command: AccessCommand, output: &Output) -> Result<(), CliError> {
     let AccessCommand::Test { client, method: name, argument, namespace, grants: path } = command;
     let namespace = argument.or(namespace);

@@ -13,7 +13,7 @@ use sojourn_toolkit::output::Output;
 use super::feed;
 use crate::args::ArchiveArgs;
 
-/// How often the cursor is saved while no events arrive.
+/// How often the position in the change feed is saved while no events arrive.
 const CURSOR_SAVE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Appends revoked and expired sessions to the archive, until Ctrl-C or until `--count` sessions are written.
@@ -56,8 +56,8 @@ pub(crate) async fn run(
     Ok(())
 }
 
-/// Waits for the next batch of events. Returns an empty batch after `CURSOR_SAVE_INTERVAL` without events,
-/// and `None` on Ctrl-C or at the end of the feed.
+/// Waits for the next batch of change feed events. Returns an empty batch if none arrives within
+/// `CURSOR_SAVE_INTERVAL`. Returns `None` on Ctrl-C or at the end of the feed.
 async fn next_events(watch: &mut Watch) -> Result<Option<Vec<WatchEvent>>, CliError> {
     tokio::select! {
         events = watch.next() => Ok(events.transpose()?),

@@ -6,7 +6,7 @@ use sojourn_toolkit::cluster::{ConnectionSettings, Contexts, LOCAL_CONTEXT_NAME}
 use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::output::{Output, Table};
 
-/// Adds, selects or removes a context if requested, and then lists all contexts.
+/// Adds, selects or removes a context (a saved cluster connection) if requested, and then lists all contexts.
 pub(crate) fn run(access: &AccessArgs, command: ContextCommand, output: &Output) -> Result<(), CliError> {
     let mut contexts = Contexts::read()?;
     match command {

@@ -14,13 +14,13 @@ use super::session_format;
 use crate::args::FeedTeller;
 use crate::time_format::format_rfc3339;
 
-/// Connects to the cluster, preferring the region that was selected as the source of the change feed.
+/// Connects to the cluster to read the change feed, preferring the region given by `--region`.
 pub(super) async fn connect(target: &ClusterLocation, feed_args: &FeedTeller) -> Result<Client, CliError> {
     let state = target.load_state().await?;
     connect_to_region(&state, feed_args.region.as_deref(), feed_args.timeout).await
 }
 
-/// Reads a saved cursor. Returns `None` if the file does not exist.
+/// Reads a saved change feed position from `file`. Returns `None` if the file does not exist.
 pub(super) fn read_cursor(file: &Path) -> Result<Option<WatchCursor>, CliError> {
     match std::fs::read(file) {
         Ok(bytes) => {
@@ -32,7 +32,7 @@ pub(super) fn read_cursor(file: &Path) -> Result<Option<WatchCursor>, CliError> 
     }
 }
 
-/// Saves the cursor atomically, by writing a temporary file and renaming it.
+/// Saves a change feed position to `file` atomically, by writing a temporary file and renaming it.
 pub(super) fn write_cursor(file: &Path, cursor: &WatchCursor) -> Result<(), CliError> {
     let mut name = file.as_os_str().to_owned();
     name.push(".new");
@@ -51,7 +51,7 @@ pub(super) fn to_hex(key: &[u8]) -> String {
     key.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// Formats an event as one human-readable line.
+/// Formats a change feed event as one human-readable line.
 pub(super) fn format_event(event: &WatchEvent) -> String {
     let time = event.at_ms.map_or_else(|| format!("{:24}", "-"), format_rfc3339);
     if let WatchKind::Missed { changes, expiries } = event.kind {
@@ -127,7 +127,7 @@ fn describe_changes(changed: &Changed) -> String {
     parts.join(", ")
 }
 
-/// Converts an event to the JSON object that `watch` and `archive` emit.
+/// Converts a change feed event to the JSON object that `sojourn watch` and `sojourn archive` emit.
 pub(super) fn to_json(event: &WatchEvent) -> Json {
     let mut json = json!({
         "event": event_name(&event.kind), "partition": event.partition, "namespace": event.namespace,

@@ -20,8 +20,8 @@ use crate::args::ImportRedisArgs;
 /// The number of keys to request per `SCAN`, and to delete per `DEL`.
 const BATCH_SIZE: usize = 500;
 
-/// Expiry times that differ by at most this much count as equal, because request latency makes each
-/// measurement imprecise.
+/// The largest difference at which two expiry times of a key still count as equal. An expiry time is computed
+/// from a `PTTL` reply, so request latency makes it imprecise.
 const EXPIRY_TOLERANCE: Duration = Duration::from_secs(5);
 
 /// The value of a Redis key, in one of the types that can be imported.
@@ -31,18 +31,18 @@ enum RedisValue {
     Hash(Vec<(Vec<u8>, Vec<u8>)>),
 }
 
-/// Key counts for one pass over the source.
+/// The number of keys with each outcome in one scan of the source Redis server.
 #[derive(Clone, Copy, Debug, Default)]
 struct PassStats {
     copied: u64,
     unchanged: u64,
     deleted: u64,
-    /// The number of keys of unsupported types, such as lists and sets, in which session libraries do not
-    /// store sessions.
+    /// The number of keys that were skipped because their type is unsupported, such as lists and sets.
+    /// Session libraries do not store sessions in those types.
     skipped: u64,
 }
 
-/// Copies the keys once or, with `--every`, repeatedly until Ctrl-C.
+/// Copies keys from a Redis server to Sojourn. With `--every`, repeats the copy until Ctrl-C.
 pub(crate) async fn run(args: ImportRedisArgs, output: &Output) -> Result<(), CliError> {
     let is_interrupted = Arc::new(AtomicBool::new(false));
     let progress = Progress::new(output);
@@ -99,11 +99,12 @@ fn redis_to_cli_error(error: redis::RedisError) -> CliError {
     }
 }
 
-/// Copies keys from a Redis server to Sojourn, and remembers them so that later passes send only changes.
+/// Copies keys from a Redis server to Sojourn. It remembers the copied keys, so that a repeated import sends
+/// only the changes.
 struct RedisImporter {
     source: Connection,
     target: Connection,
-    /// The keys that the last complete pass saw at the source.
+    /// The keys that the last complete scan found on the source Redis server.
     previous_pass: HashMap<Vec<u8>, KeySnapshot>,
 }
 
@@ -116,7 +117,8 @@ struct KeySnapshot {
 }
 
 impl KeySnapshot {
-    /// Returns whether this snapshot expires no earlier than `other`, within `EXPIRY_TOLERANCE`.
+    /// Returns whether the key expires in this snapshot no earlier than it does in `other`. A difference of
+    /// up to `EXPIRY_TOLERANCE` is ignored.
     fn expires_no_earlier_than(&self, other: &Self) -> bool {
         match (self.expires_at, other.expires_at) {
             (Some(expiry), Some(other)) => expiry + EXPIRY_TOLERANCE >= other,
@@ -132,8 +134,8 @@ impl RedisImporter {
         Ok(Self { source, target, previous_pass: HashMap::new() })
     }
 
-    /// Copies all new and changed keys that start with `prefix`. Then deletes from the target the keys that
-    /// were deleted at the source since the previous pass.
+    /// Scans the source Redis server once, and copies all new and changed keys that start with `prefix` to
+    /// Sojourn. Then deletes from Sojourn the keys that were deleted from Redis since the previous scan.
     fn run_pass(
         &mut self,
         prefix: &str,

@@ -12,7 +12,8 @@ use super::members::REQUEST_TIMEOUT;
 use crate::args::KeysCommand;
 use crate::time_format::format_datetime;
 
-/// Prints each node's keys and certificate expiry, and warns about unfinished key rotations.
+/// Prints which cryptographic keys each node uses and when its certificate expires. Warns about unfinished
+/// key rotations.
 pub(crate) async fn run(
     target: &ClusterLocation,
     command: KeysCommand,
@@ -48,8 +49,8 @@ fn reported_disk_key(view: &NodeView) -> Option<DiskKey> {
     view.status.as_ref().ok().map(GetStatusResponse::disk_key)
 }
 
-/// Returns a warning for each ID key that is used for new sessions but is missing on some nodes. Those nodes
-/// would not find the new sessions.
+/// Returns a warning for each ID key (a secret that hashes session IDs) that some nodes use for new sessions
+/// but other nodes lack. A node without the key cannot find those sessions.
 fn missing_id_key_warnings(statuses: &[(&str, &GetStatusResponse)]) -> Vec<String> {
     // A node lists the key that it uses for new sessions first.
     let current = statuses.iter().filter_map(|(_, status)| status.id_key_fingerprints.first());

@@ -10,8 +10,8 @@ use sojourn_toolkit::output::{Output, Table};
 use super::members::connect;
 use crate::args::NodeName;
 
-/// Prints how many partitions each node serves, and which nodes must sync before the next layout becomes
-/// active. The JSON output also lists each partition's replicas.
+/// Prints how many partitions each node serves. During rebalancing, also prints the nodes that are still
+/// syncing their new partitions. The JSON output additionally lists each partition's replicas.
 pub(crate) async fn run(target: &ClusterLocation, args: &NodeName, output: &Output) -> Result<(), CliError> {
     let layout = connect(target, args).await?.layout().await?;
     let mut partition_counts: BTreeMap<u32, usize> = BTreeMap::new();

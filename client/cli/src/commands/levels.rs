@@ -3,8 +3,8 @@
 use sojourn_client::{Consistency, Durability};
 use sojourn_toolkit::args::levels::{DurabilityLevel, Level, ReadLevel};
 
-/// Applies the `--consistency` and `--durability` arguments to a write request. A level that was not given
-/// stays unset.
+/// Applies the `--consistency` and `--durability` arguments to a write request. If an argument is omitted,
+/// the request keeps its default.
 macro_rules! with_write_levels {
     ($call:expr, $write:expr) => {{
         let (mut call, write): (_, sojourn_toolkit::args::levels::WriteArgs) = ($call, $write);
@@ -20,7 +20,7 @@ macro_rules! with_write_levels {
 
 pub(super) use with_write_levels;
 
-/// Converts the consistency level argument of a read to the client library's type.
+/// Converts the `--consistency` argument of a read command to the client library's type.
 pub(super) fn to_read_consistency(level: ReadLevel) -> Consistency {
     match level {
         ReadLevel::LocalOne => Consistency::LocalOne,
@@ -29,7 +29,7 @@ pub(super) fn to_read_consistency(level: ReadLevel) -> Consistency {
     }
 }
 
-/// Converts the durability argument to the client library's type.
+/// Converts the `--durability` argument to the client library's type.
 pub(super) fn to_durability(level: DurabilityLevel) -> Durability {
     match level {
         DurabilityLevel::Buffered => Durability::Buffered,
@@ -37,7 +37,7 @@ pub(super) fn to_durability(level: DurabilityLevel) -> Durability {
     }
 }
 
-/// Converts the consistency level argument of a write to the client library's type.
+/// Converts the `--consistency` argument of a write command to the client library's type.
 pub(super) fn to_write_consistency(level: Level) -> Consistency {
     match level {
         Level::LocalOne => Consistency::LocalOne,

@@ -8,7 +8,8 @@ use sojourn_toolkit::wan::LinkMode;
 
 use crate::args::LinkCommand;
 
-/// Cuts or heals links if requested, and then prints the state of all links.
+/// Creates or heals an emulated network partition between regions if requested, and then prints the state of
+/// all links between regions.
 pub(crate) async fn run(
     target: &ClusterLocation,
     command: LinkCommand,

@@ -36,7 +36,7 @@ pub(crate) fn node_state_name(state: i32) -> &'static str {
     }
 }
 
-/// Prints the cluster's members and the membership epoch.
+/// Prints the cluster's members and the membership epoch, which is the version number of the member list.
 pub(crate) async fn run(target: &ClusterLocation, args: &NodeName, output: &Output) -> Result<(), CliError> {
     let response = connect(target, args).await?.members().await?;
     let mut table = Table::new(["ID", "NODE", "REGION", "ADDRESS", "WEIGHT", "STATE", "VOTER"]);

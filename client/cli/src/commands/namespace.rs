@@ -18,7 +18,8 @@ use crate::export::{
 };
 use crate::time_format::{format_datetime, format_file_timestamp, format_relative_time};
 
-/// Lists, exports, imports or logs out namespaces, or generates a backup key.
+/// Runs a `sojourn namespace` subcommand. These list, export or import namespaces, revoke all sessions in a
+/// namespace, or generate a backup key.
 pub(crate) async fn run(
     target: &ClusterLocation,
     command: NamespaceCommand,

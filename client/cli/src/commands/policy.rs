@@ -15,7 +15,8 @@ use super::levels::{to_durability, to_read_consistency, to_write_consistency, wi
 use crate::args::{PolicyArgs, PolicyCommand, PolicySetArgs};
 use crate::time_format::human_duration;
 
-/// Lists all policies, or shows or replaces the policy of one namespace.
+/// Lists the policies (timeouts, limits and default consistency levels) of all namespaces, or shows or
+/// replaces the policy of one namespace.
 pub(crate) async fn run(target: &ClusterLocation, args: PolicyArgs, output: &Output) -> Result<(), CliError> {
     let client = connect_from_args(&target.load_state().await?, &args.reach).await?;
     let namespace_flag = args.reach.namespace;
@@ -110,8 +111,8 @@ fn policy_settings(policy: &Policy) -> [(&'static str, Option<String>); 12] {
     ]
 }
 
-/// Formats a setting for display. A timeout loses the `_ms` suffix of its name, and its value is shown as a
-/// duration.
+/// Formats a policy setting as a `(name, value)` pair for display. For a timeout, drops the `_ms` suffix from
+/// the name and formats the value as a duration, such as "29 min".
 fn humanize_setting(name: &str, value: &str) -> (String, String) {
     let Some(short) = name.strip_suffix("_ms") else { return (name.to_owned(), value.to_owned()) };
     (short.to_owned(), value.parse().map_or_else(|_| value.to_owned(), human_duration))

@@ -1,4 +1,4 @@
-//! The `sojourn principal` command, which manages the sessions of one principal.
+//! The `sojourn principal` command, which manages the sessions of one principal (a user or machine).
 
 use serde_json::json;
 use sojourn_client::directory_types::SessionSummary;
@@ -14,7 +14,8 @@ use super::session::{parse_token, read_session_id};
 use crate::args::{PrincipalArgs, PrincipalCommand};
 use crate::time_format::format_relative_time;
 
-/// Lists or revokes a principal's sessions, or checks the receipt of a revocation.
+/// Lists or revokes the sessions of a principal (a user or machine), or shows which regions have applied an
+/// earlier revocation.
 pub(crate) async fn run(
     target: &ClusterLocation,
     args: PrincipalArgs,

@@ -1,4 +1,5 @@
-//! Prints revocation receipts, and implements the `--wait` option.
+//! Prints revocation receipts, which list the regions that have applied a logout. Also implements the
+//! `--wait` option, which waits for those regions.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -27,7 +28,7 @@ impl RegionWait {
     }
 }
 
-/// Makes a request wait for the regions that a `RegionWait` selects.
+/// Makes a revocation request wait until the given `AwaitedRegions` have applied it.
 macro_rules! with_region_wait {
     ($call:expr, $wait:expr) => {
         match $wait {
@@ -53,8 +54,8 @@ pub(super) fn ensure_applied(receipt: &Receipt, awaited_regions: &[String]) -> R
     )))
 }
 
-/// Prints which regions have applied a revocation. Right after the write, it is normal that no region has
-/// confirmed it, so that case is shown as "replicating".
+/// Prints which regions have applied a revocation. If none has yet, which is normal right after the write,
+/// prints "replicating to" and the pending regions.
 pub(super) fn print(receipt: &Receipt, output: &Output) {
     let pending: Vec<&str> = receipt.pending().collect();
     output.print_line(match receipt.applied().next() {
@@ -64,7 +65,7 @@ pub(super) fn print(receipt: &Receipt, output: &Output) {
     output.print_note(format!("receipt token: {}", STANDARD.encode(receipt.token.as_bytes())));
 }
 
-/// Converts a receipt to the JSON object that the CLI prints.
+/// Converts a revocation's per-region status to the JSON object that the CLI prints.
 pub(super) fn to_json(receipt: &Receipt) -> Json {
     let region = |(name, region): (&String, &sojourn_client::RegionReceipt)| {
         json!({

@@ -20,7 +20,8 @@ use crate::args::{
 };
 use crate::time_format::{format_relative_time, human_duration};
 
-/// Runs `sojourn session` subcommands with a shared client, namespace and causal token.
+/// Runs a `sojourn session` subcommand, using the client, namespace and `--causal-token` option that all
+/// subcommands share.
 struct SessionCommandRunner<'a> {
     client: Client,
     namespace: String,
@@ -304,7 +305,8 @@ fn decode_base64(text: &str) -> Result<Vec<u8>, CliError> {
     STANDARD.decode(text).map_err(|_| CliError::Usage("a value is not valid base64".into()))
 }
 
-/// Decodes a base64 causal token. `argument` is the name of the flag, for the error message.
+/// Decodes a base64 causal token, which identifies earlier writes that a request must observe. `argument` is
+/// the name of the flag, for the error message.
 pub(super) fn parse_token(argument: &str, text: &str) -> Result<CausalToken, CliError> {
     let bytes = STANDARD.decode(text);
     bytes.map(CausalToken::from_bytes).map_err(|_| CliError::Usage(format!("{argument} is not valid base64")))

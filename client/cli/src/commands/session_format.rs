@@ -10,7 +10,7 @@ use sojourn_toolkit::output::{Output, Table};
 
 use crate::time_format::{format_datetime, format_relative_time};
 
-/// Prints a session's login, data and deadlines as a table.
+/// Prints a session's authentication state, data and expiry times as a table.
 pub(super) fn print(session: &Session, output: &Output) {
     let mut table = Table::new(["TYPE", "NAME", "VALUE"]);
     if let Some(auth) = &session.auth {
@@ -82,8 +82,8 @@ pub(super) fn value_json(value: &Value) -> Json {
     }
 }
 
-/// The maximum nesting depth of a value that is embedded in the JSON output. Many parsers stop at 128 levels,
-/// and the surrounding output adds a few.
+/// The maximum nesting depth of a JSON attribute value that is embedded in the CLI's JSON output. Many
+/// parsers reject more than 128 levels, and the enclosing output uses a few of those.
 const JSON_DEPTH_MAX: usize = 100;
 
 /// Converts a JSON attribute value to an object for the output.

@@ -15,7 +15,8 @@ use crate::args::StatusArgs;
 use crate::doctor::{Cause, Finding, diagnose};
 use crate::time_format::human_duration;
 
-/// Prints the status of every node and any problems found. With `--digests`, also fails if replicas differ.
+/// Prints the status of every node and any problems found. With `--digests`, also compares the replicas'
+/// content hashes, and fails if they differ.
 pub(crate) async fn run(target: &ClusterLocation, args: StatusArgs, output: &Output) -> Result<(), CliError> {
     let views = fetch_member_views(target, REQUEST_TIMEOUT, args.digests).await?;
     output.print_table(&status_table(&views));
@@ -37,8 +38,8 @@ pub(crate) async fn run(target: &ClusterLocation, args: StatusArgs, output: &Out
     comparison.map_or(Ok(()), |comparison| report_digest_comparison(&comparison, output))
 }
 
-/// Returns the output line that names the Raft leader. Without a majority it says "none", because the leader
-/// that nodes still report cannot commit anything.
+/// Returns the output line that names the Raft leader. If the Raft majority is lost, the line says "none":
+/// nodes still report their last leader, but it cannot commit anything.
 fn describe_raft_leader(views: &[NodeView], findings: &[Finding]) -> String {
     let statuses = || views.iter().filter_map(|view| view.status.as_ref().ok());
     let name = |id: u32| {
@@ -71,7 +72,8 @@ fn describe_rebalancing(views: &[NodeView]) -> BTreeSet<String> {
     changing.map(line).collect()
 }
 
-/// Prints the result of the digest comparison. Fails if replicas differ or a node returned no digests.
+/// Prints the result of comparing the replicas' digests (content hashes). Fails if replicas differ or a node
+/// returned no digests.
 fn report_digest_comparison(comparison: &DigestComparison, output: &Output) -> Result<(), CliError> {
     if comparison.is_converged() {
         let DigestComparison { compared_partitions, single_replica_partitions, .. } = comparison;

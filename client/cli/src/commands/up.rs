@@ -20,10 +20,10 @@ use crate::args::UpArgs;
 /// How often the node table is refreshed.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The first node's default operations port, which serves the console and metrics. It applies only if the
-/// nodes use the default base port.
+/// The default HTTP port for the first node's web console and metrics. It is used only if the first node's
+/// gRPC port is `BASE_PORT_DEFAULT`.
 const OPERATIONS_PORT_DEFAULT: u16 = 7101;
-/// The first node's default Redis port. It applies only if the nodes use the default base port.
+/// The default Redis port of the first node. It is used only if that node's gRPC port is `BASE_PORT_DEFAULT`.
 const REDIS_PORT_DEFAULT: u16 = 7201;
 
 /// Runs a local cluster until Ctrl-C or SIGTERM.
@@ -51,8 +51,8 @@ pub(crate) async fn run(data_dir: &Path, args: UpArgs, output: &Output) -> Resul
     outcome
 }
 
-/// Returns `first` if the nodes use the default base port, and a range of one port per node is free starting
-/// at `first`.
+/// Returns `first_port` if enough consecutive ports are free from there to give one to each node. Returns
+/// `None` if they are not, or if the first node's gRPC port is not `BASE_PORT_DEFAULT`.
 fn default_port_if_free(plan: &LocalClusterSpec, first: u16) -> Option<u16> {
     let nodes = &plan.state.nodes;
     let uses_default_base_port = nodes.first()?.address == format!("127.0.0.1:{BASE_PORT_DEFAULT}");

@@ -10,7 +10,8 @@ use sojourn_toolkit::wan::LinkMode;
 /// A continuously updated table of the local cluster's nodes.
 pub(super) struct LiveTable<'a> {
     output: &'a Output,
-    /// The terminal area and one bar per row, or `None` if the output is not interactive.
+    /// The redrawable terminal area, with one progress bar that displays each table row. `None` if the output
+    /// is not interactive.
     screen: Option<(MultiProgress, Vec<ProgressBar>)>,
     last_printed_states: Vec<String>,
 }
@@ -22,7 +23,7 @@ impl<'a> LiveTable<'a> {
         Self { output, screen, last_printed_states: Vec::new() }
     }
 
-    /// Redraws the table with the current state of the nodes and links.
+    /// Redraws the table with the current state of the nodes and of the links between regions.
     pub(super) fn update(&mut self, views: &[NodeView], links: &[LinkReport]) {
         match &mut self.screen {
             Some((screen, bars)) => repaint(screen, bars, &render_rows(views, links)),

@@ -37,13 +37,14 @@ impl RegionalApps {
 }
 
 impl App {
-    /// Creates a session, and returns its ID and causal token.
+    /// Creates a session. Returns its ID, and a causal token with which another region can wait for the new
+    /// session.
     pub(crate) async fn create(&self, changes: Changes) -> Result<(SessionId, CausalToken), Error> {
         let created = self.client.create(NAMESPACE).changes(changes).await?;
         Ok((created.id, created.token))
     }
 
-    /// Reads a session, waiting until it is at least as new as the causal token.
+    /// Reads a session, after waiting until this region has received the writes that `token` identifies.
     pub(crate) async fn read_after(&self, id: &SessionId, token: &CausalToken) -> Result<Session, Error> {
         Ok(self.client.get(NAMESPACE, id).after(token).await?.session)
     }
@@ -53,7 +54,8 @@ impl App {
         Ok(self.client.get(NAMESPACE, id).await?.session)
     }
 
-    /// Applies `changes` to a session, and returns the write's causal token.
+    /// Applies `changes` to a session, and returns a causal token with which a later read can wait for this
+    /// write.
     pub(crate) async fn write(&self, id: &SessionId, changes: Changes) -> Result<CausalToken, Error> {
         Ok(self.client.update(NAMESPACE, id, changes).await?.token)
     }
@@ -64,7 +66,7 @@ impl App {
         Ok(request.durability(sojourn_client::Durability::Synced).await?.token)
     }
 
-    /// Touches a session, which extends its idle deadline.
+    /// Marks a session as in use, which restarts its idle timeout.
     pub(crate) async fn touch(&self, id: &SessionId) -> Result<(), Error> {
         self.client.touch(NAMESPACE, id).await.map(|_| ())
     }

@@ -175,7 +175,8 @@ async fn kill_and_restart_node(
     Ok(())
 }
 
-/// Returns the incarnation of `NODE_TO_KILL`, or 0 if that node does not respond.
+/// Returns the incarnation number of `NODE_TO_KILL`, which increases each time the node starts. Returns 0 if
+/// the node does not respond.
 async fn killed_node_incarnation(cluster: &LocalCluster) -> u32 {
     let views = cluster.fetch_node_views(false).await;
     let victim = views.iter().find(|view| view.node.name == NODE_TO_KILL);

@@ -33,7 +33,7 @@ pub(crate) struct Transcript<'a> {
 }
 
 impl<'a> Transcript<'a> {
-    /// Creates an empty transcript for a demo that began at `started`.
+    /// Creates an empty transcript for a demo that began at `started_at`.
     pub(crate) fn new(output: &'a Output, started_at: Instant) -> Self {
         Self { output, started_at, current_step: String::new(), checks: Vec::new() }
     }

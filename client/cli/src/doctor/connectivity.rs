@@ -5,17 +5,20 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use sojourn_toolkit::cluster::NodeView;
 
-/// The replication links that the responding nodes report.
+/// Which nodes are running and which pairs of nodes are connected, according to the nodes that returned a
+/// status.
 pub(super) struct Connectivity<'a> {
     pub(super) views: &'a [NodeView],
-    /// Whether each link is up, keyed by the sorted pair of node names. A link counts as down if either end
-    /// reports it as down.
+    /// Whether the replication connection between two nodes is up, keyed by the sorted pair of node names. It
+    /// counts as down if either node reports it as down.
     links: BTreeMap<(&'a str, &'a str), bool>,
-    /// The names of the nodes that respond, or that a responding node is connected to.
+    /// The names of the nodes that are known to be running, because they returned a status or another node is
+    /// connected to them.
     running_nodes: BTreeSet<&'a str>,
 }
 
-/// The known links between the running nodes of two regions, or within one region.
+/// A summary of the node-to-node connections between two regions, or within one region. It covers only
+/// running nodes.
 #[derive(Default)]
 pub(super) struct RegionLinks<'a> {
     pub(super) up_count: usize,
@@ -43,7 +46,8 @@ impl<'a> Connectivity<'a> {
         self.running_nodes.contains(view.node.name.as_str())
     }
 
-    /// Returns whether two nodes are connected, or `None` if neither reports on the link.
+    /// Returns whether two nodes are connected to each other, or `None` if neither node reported on the
+    /// connection.
     pub(super) fn is_link_up(&self, first: &'a NodeView, second: &'a NodeView) -> Option<bool> {
         self.links.get(&sorted_pair(&first.node.name, &second.node.name)).copied()
     }
@@ -56,8 +60,8 @@ impl<'a> Connectivity<'a> {
         regions
     }
 
-    /// Groups the links by sorted pair of region names. Omits links to nodes that are down, because the node
-    /// outage already explains them.
+    /// Groups the node-to-node connections by sorted pair of region names. Omits connections to nodes that
+    /// are down, because that outage is reported separately.
     pub(super) fn region_links(&self) -> BTreeMap<(&'a str, &'a str), RegionLinks<'a>> {
         let running: Vec<&NodeView> = self.views.iter().filter(|view| self.is_running(view)).collect();
         let mut by_regions: BTreeMap<_, RegionLinks<'_>> = BTreeMap::new();

@@ -3,10 +3,12 @@
 use serde::Serialize;
 use sojourn_toolkit::output::Output;
 
-/// The maximum number of items to name in a list, so that a finding stays short in a large cluster.
+/// The maximum number of items, such as node names, that a problem report lists. It keeps the report short in
+/// a large cluster.
 const LIST_ITEMS_MAX: usize = 8;
 
-/// The machine-readable category of a finding. The variants are ordered from most to least urgent.
+/// The machine-readable category of a problem that `sojourn doctor` reports. The variants are ordered from
+/// most to least urgent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Cause {
@@ -74,7 +76,7 @@ impl Finding {
     }
 }
 
-/// Joins items with commas. After `LIST_ITEMS_MAX` items, summarizes the rest as "and N more".
+/// Joins items with commas. After `LISTED_ITEMS_MAX` items, summarizes the rest as "and N more".
 pub(super) fn format_list(items: impl IntoIterator<Item = impl AsRef<str>>) -> String {
     let mut items = items.into_iter();
     let listed: Vec<String> =

@@ -16,13 +16,15 @@ use sojourn_toolkit::output::Output;
 use self::connectivity::Connectivity;
 pub(crate) use self::finding::{Cause, Finding};
 
-/// How long a node may take to respond.
+/// How long a node may take to respond to a status request.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long to wait for in-flight writes to arrive before comparing differing digests again.
+/// How long to wait before comparing replicas again after their content hashes differed. The delay lets
+/// in-flight writes arrive.
 const DIGEST_RECHECK_DELAY: Duration = Duration::from_secs(2);
 
-/// Checks every node and prints the findings.
+/// Checks the health of every node, and prints each problem with its effect and remedy. Fails if there is any
+/// problem.
 pub(crate) async fn run(target: &ClusterLocation, output: &Output) -> Result<(), CliError> {
     let views = fetch_member_views(target, STATUS_TIMEOUT, true).await?;
     let mut findings = diagnose(&views, host::unix_ms());
@@ -63,8 +65,8 @@ pub(crate) fn diagnose(views: &[NodeView], now_ms: u64) -> Vec<Finding> {
     findings
 }
 
-/// Returns a finding if some partitions have replicas that differ in two successive rounds of digests.
-/// Ignores partitions whose digests changed between the rounds, because replicas of a busy partition always
+/// Reports partitions whose replicas have different digests (content hashes) in both `before` and `after`.
+/// Ignores a partition whose digests changed in between, because the replicas of a busy partition always
 /// differ briefly.
 fn find_lasting_divergence(before: &[NodeView], after: &[NodeView]) -> Option<Finding> {
     let digests = |views: &[NodeView], partition: u32| -> Vec<_> {

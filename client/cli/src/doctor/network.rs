@@ -17,7 +17,7 @@ fn format_node_names<'a>(views: impl IntoIterator<Item = &'a &'a NodeView>) -> S
     format_list(views.into_iter().map(|view| &view.node.name))
 }
 
-/// Formats the first status error among `views`, to show as a representative example.
+/// Formats the error of the first node in `views` whose status request failed, to show as an example.
 fn first_error(views: &[&NodeView]) -> String {
     let errors = views.iter().filter_map(|view| Some((&view.node.name, view.status.as_ref().err()?)));
     errors.take(1).map(|(name, error)| format!("{name}: {error}")).collect()
@@ -122,8 +122,8 @@ fn find_network_partitions(network: &Connectivity<'_>) -> Vec<Finding> {
     findings
 }
 
-/// Detects a lost Raft majority or a missing leader. Infers the majority from the links between voters,
-/// because nodes keep reporting their last leader after it is gone.
+/// Detects a lost Raft majority or a missing leader. The majority is inferred from the connections between
+/// Raft voters, because nodes keep reporting their last leader after it is gone.
 fn find_raft_problem(network: &Connectivity<'_>) -> Option<Finding> {
     const RAFT_OUTAGE_EFFECT: &str =
         "Sessions are not affected. Nodes and regions cannot be added, drained or removed.";

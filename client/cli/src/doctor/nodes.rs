@@ -1,5 +1,5 @@
-//! Detects problems from what each node reports about itself. Nodes with the same problem share one finding.
-//! This module is pure: it uses no clock, randomness or I/O.
+//! Detects problems from what each node reports about itself. Nodes with the same problem are reported
+//! together. This module is pure: it uses no clock, randomness or I/O.
 
 use std::collections::BTreeMap;
 
@@ -10,18 +10,18 @@ use sojourn_toolkit::output::human_bytes;
 use super::finding::{Cause, Finding, format_list};
 use crate::time_format::human_duration;
 
-/// The clock offset above which a finding is reported, in milliseconds. It is well below the offset at which
-/// a node stops serving.
+/// The offset from its peers' clocks, in milliseconds, above which a node's clock is reported as a problem.
+/// It is well below the offset at which a node stops serving.
 const CLOCK_OFFSET_WARNING_MS: u64 = 100;
 
-/// The remaining certificate lifetime below which a finding is reported, in milliseconds (30 days).
+/// A certificate is reported as a problem if it expires within this many milliseconds (30 days).
 const CERTIFICATE_EXPIRY_WARNING_MS: u64 = 30 * 24 * 60 * 60 * 1_000;
 
-/// The minimum free disk space. The log and the database can grow by about this much before any space is
-/// reclaimed.
+/// The free disk space, in bytes, below which a node is reported as low on space. The replication log and the
+/// database can grow by about this much before any space is reclaimed.
 const DISK_FREE_BYTES_MIN: u64 = 1 << 30;
 
-/// The replication lag on a working link above which a finding is reported, in milliseconds.
+/// The replication lag to a connected peer, in milliseconds, above which a node is reported as lagging.
 const LAG_WARNING_MS: u64 = 5_000;
 
 pub(super) fn findings(views: &[NodeView], now_ms: u64) -> Vec<Finding> {
@@ -78,7 +78,8 @@ pub(super) fn findings(views: &[NodeView], now_ms: u64) -> Vec<Finding> {
     findings
 }
 
-/// Groups the names of the responding nodes by each string that `texts` extracts from their status.
+/// Maps each string that `extract_texts` finds in a node's status, such as a warning, to the names of the
+/// nodes that report it.
 fn group_nodes_by(
     views: &[NodeView],
     texts: impl Fn(&GetStatusResponse) -> Vec<String>,
@@ -92,8 +93,8 @@ fn group_nodes_by(
     groups
 }
 
-/// Returns one finding that covers all nodes for which `measure` returns a value, or `None` if there are no
-/// such nodes.
+/// Reports one problem for all affected nodes, or returns `None` if no node is affected. For an affected
+/// node, `describe_value` returns the offending value as text, such as its clock offset.
 fn combined_finding(
     views: &[NodeView],
     cause: Cause,
@@ -106,8 +107,8 @@ fn combined_finding(
         .then(|| Finding::new(cause, format_list(&nodes), format!("{problem} ({})", format_list(values))))
 }
 
-/// Returns a node's highest replication lag as text, if it exceeds `LAG_WARNING_MS`. Ignores disconnected
-/// peers, because an outage or network partition has its own finding.
+/// Returns a node's highest replication lag as text, if it exceeds `REPLICATION_LAG_WARNING_THRESHOLD_MS`.
+/// Ignores disconnected peers, because an outage or network partition is reported separately.
 fn excessive_lag(status: &GetStatusResponse) -> Option<String> {
     let lag_ms = status.peers.iter().filter(|peer| peer.connected).map(|peer| peer.lag_ms).max()?;
     (lag_ms > LAG_WARNING_MS).then(|| human_duration(lag_ms))

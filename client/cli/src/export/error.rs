@@ -34,7 +34,7 @@ pub(crate) enum ExportFileError {
     /// The header or a chunk exceeds its size limit.
     #[error("the file has a {actual}-byte chunk, which exceeds the limit of {limit} bytes")]
     TooLong {
-        /// The size limit, in bytes.
+        /// The maximum allowed size of the header or chunk, in bytes.
         limit: usize,
         /// The size of the header or chunk, in bytes.
         actual: usize,

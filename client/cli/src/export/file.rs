@@ -74,7 +74,8 @@ pub(crate) struct ExportReader<R> {
 }
 
 impl<R: Read> ExportReader<R> {
-    /// Reads the header of an export file, and checks its format version and that `key` is the right key.
+    /// Reads the header of an export file. Fails if the format version is unsupported, or if the file was not
+    /// encrypted with `key`.
     pub(crate) fn new(mut input: R, key: &ExportKey) -> Result<Self, ExportFileError> {
         let mut head = vec![0; MAGIC.len() + 2];
         input.read_exact(&mut head).map_err(|error| map_eof_to_not_an_export(error.into()))?;
@@ -103,8 +104,8 @@ impl<R: Read> ExportReader<R> {
         Ok(Self { input, cipher, header, next_chunk_len })
     }
 
-    /// Reads and decrypts the next chunk. Returns `None` once the final chunk has confirmed that the file is
-    /// complete.
+    /// Reads and decrypts the next chunk. Returns `None` after reading the empty final chunk, which proves
+    /// that the file is not truncated.
     pub(crate) fn next_chunk(&mut self) -> Result<Option<ExportChunk>, ExportFileError> {
         let bytes = self.next_chunk_len.ok_or(ExportFileError::Truncated)?;
         if bytes < TAG_BYTES {

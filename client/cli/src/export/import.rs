@@ -16,11 +16,13 @@ use super::file::ExportReader;
 use super::key::ExportKey;
 use super::write::RecordCounts;
 
-/// The warning that every import prints about logouts that happened after the export.
+/// The warning that every import prints: a session that was logged out after the export can become valid
+/// again.
 pub(crate) const LATER_LOGOUTS_WARNING: &str = "sessions that were logged out after that time become valid again, unless this cluster still has a \
      record of the logout";
 
-/// The key prefix of records in the global partition, which stores principals and policies.
+/// The key prefix of records in the global partition. Every node stores that partition, which contains the
+/// namespace policies and each user's logins and logouts.
 const GLOBAL_KEY_PREFIX: [u8; 2] = [0xff; 2];
 
 /// An export file that has been read and authenticated in full. Verifying files before the import ensures
@@ -42,8 +44,9 @@ impl VerifiedExportFile {
     }
 }
 
-/// Imports the files in two passes. The first pass imports every record that can invalidate a session
-/// (tombstones, principals and policies), and the second imports the sessions.
+/// Imports the files in two passes, so that a revoked session never becomes valid, even briefly. The first
+/// pass imports every record that can invalidate a session: tombstones, users' logouts and namespace
+/// policies. The second pass imports the sessions.
 pub(crate) async fn import_files(
     client: &Client,
     files: &[VerifiedExportFile],
@@ -73,7 +76,8 @@ pub(crate) async fn import_files(
     Ok(totals)
 }
 
-/// Prints how many records had each import outcome, and returns `json` with those counts added.
+/// Prints how many records were imported, were already present, or were skipped for each reason. Returns
+/// `json` with those counts added.
 pub(crate) fn report_import_counts(
     mut json: serde_json::Value,
     response: &ImportResponse,

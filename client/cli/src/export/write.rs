@@ -27,7 +27,8 @@ pub(crate) struct ExportSummary {
 /// The number of records of each kind in an export.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Serialize)]
 pub(crate) struct RecordCounts {
-    /// The number of live sessions, principals and policies.
+    /// The number of exported records other than tombstones: live sessions, principals (per-user records) and
+    /// policies.
     pub(crate) records: u64,
     pub(crate) tombstones: u64,
     /// The number of records that were skipped because the node had only part of their data.

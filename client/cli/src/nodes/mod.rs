@@ -26,19 +26,21 @@ use self::verification::ReplicaVerification;
 use crate::args::{ChangeFlags, DrainArgs, RemoveArgs, ReplaceArgs, ReweightArgs};
 use crate::commands::members::node_state_name;
 
-/// The state that the steps of one membership command share.
+/// The state that is shared by the steps of one command that changes the cluster's membership, such as
+/// `sojourn node drain`.
 struct MembershipCommand<'a> {
     client: &'a Client,
     output: &'a Output,
     flags: &'a ChangeFlags,
     /// The command line to suggest for resuming after an interruption.
     resume_command: String,
-    /// The membership epoch of this command's latest change. A layout from an earlier epoch does not reflect
-    /// the change.
+    /// The membership epoch (the version number of the member list) after this command's latest change. A
+    /// partition layout with a lower epoch does not reflect that change yet.
     change_epoch: AtomicU64,
 }
 
-/// Builds the request that applies `action` to a node or a region.
+/// Builds the request that applies a membership `action`, such as a drain, to a node or to all nodes of a
+/// region.
 fn build_node_change(subject: &ChangeTarget, action: NodeAction) -> NodeChange {
     let mut change = NodeChange { action: action.into(), ..NodeChange::default() };
     match subject {
@@ -68,8 +70,8 @@ impl<'a> MembershipCommand<'a> {
         Ok(())
     }
 
-    /// Prints the plan and asks for confirmation. Returns `false` for a dry run, and an error if the user
-    /// declines.
+    /// Prints the predicted effects of a membership change, and asks the user to confirm it. Returns `true`
+    /// if confirmed, `false` for a dry run, and an error if the user declines.
     async fn confirm_plan(&self, plan: &ChangePreview, question: &str) -> Result<bool, CliError> {
         plan.print(self.output);
         if self.flags.dry_run {
@@ -178,7 +180,8 @@ pub(crate) async fn remove_region(
         .await
 }
 
-/// Drains the reachable nodes of `subject`, removes all of its nodes, and verifies the remaining replicas.
+/// Moves all partitions off the reachable nodes in `target`. Then removes all nodes in `target` from the
+/// cluster, and verifies the remaining replicas.
 async fn drain_and_remove(
     command: &MembershipCommand<'_>,
     snapshot: &ClusterSnapshot,

@@ -12,11 +12,12 @@ use sojourn_toolkit::output::{Output, Table, human_bytes};
 use super::snapshot::{ClusterSnapshot, DataSize};
 use crate::commands::members::node_state_name;
 
-/// A conservative estimate of how fast one node receives partition data. A three-region cluster on two cores
-/// exceeded it.
+/// A conservative estimate of how fast one node receives partition data during rebalancing. Even a
+/// three-region test cluster that shared two CPU cores was faster.
 const TRANSFER_BYTES_PER_SECOND: u64 = 8 << 20;
 
-/// The estimated time to switch to a new layout when no data needs to be copied.
+/// The estimated fixed time to activate a new assignment of partitions to nodes, excluding the time to copy
+/// data.
 const LAYOUT_SWITCH_DURATION: Duration = Duration::from_secs(3);
 
 /// A number of partitions to transfer, and their total size.

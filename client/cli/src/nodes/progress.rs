@@ -121,7 +121,8 @@ impl<'a> ChangeMonitor<'a> {
         }
     }
 
-    /// Sleeps for `POLL_INTERVAL`. Fails on Ctrl-C, or once the `--wait` timeout has passed.
+    /// Sleeps for `POLL_INTERVAL`. Returns an error if the user presses Ctrl-C, or if the `--wait` timeout
+    /// has passed.
     async fn wait_for_next_poll(&self) -> Result<(), CliError> {
         let again = &self.command.resume_command;
         tokio::select! {
@@ -146,7 +147,8 @@ impl<'a> ChangeMonitor<'a> {
     }
 }
 
-/// Describes why a node's handover is not finished, or returns `None` if it is.
+/// Describes why a drained node has not finished handing its data over to other replicas, or returns `None`
+/// if it has finished.
 fn describe_pending_handover(node: &Member, status: Option<&GetStatusResponse>) -> Option<String> {
     let Some(status) = status else { return Some(format!("{} is unreachable", node.name)) };
     // Older releases do not report handover progress, so treat their handover as finished.

@@ -11,7 +11,8 @@ use sojourn_toolkit::error::CliError;
 pub(super) struct ClusterSnapshot {
     /// All members, including removed ones, ordered by replica ID.
     pub(super) members: Vec<Member>,
-    /// The status and digests of each node that responded, by replica ID.
+    /// The status of each node that responded, including its partitions' content hashes and sizes, by replica
+    /// ID.
     pub(super) statuses: BTreeMap<u32, GetStatusResponse>,
 }
 
@@ -23,7 +24,8 @@ pub(super) struct DataSize {
 }
 
 impl ClusterSnapshot {
-    /// Fetches the member list, and then requests the status of all current members concurrently.
+    /// Fetches the member list, and then concurrently requests the status of every member that has not been
+    /// removed.
     pub(super) async fn fetch(client: &Client) -> Result<Self, CliError> {
         let members = client.members().await?.members;
         let current_members = members.iter().filter(|member| member.state() != NodeState::Removed);
@@ -45,7 +47,8 @@ impl ClusterSnapshot {
         })
     }
 
-    /// Returns the newest member called `name`, even if it has been removed.
+    /// Returns the most recently added member called `name`, even if it has been removed. Several members can
+    /// have the same name, because a replacement node reuses it.
     pub(super) fn newest_member(&self, name: &str) -> Result<&Member, CliError> {
         let newest = self.members.iter().rfind(|member| member.name == name);
         newest.map_or_else(|| self.current_member(name), Ok)
@@ -67,7 +70,8 @@ impl ClusterSnapshot {
         Err(CliError::Usage(format!("unknown region {region:?}; available regions: {}", regions.join(", "))))
     }
 
-    /// Returns whether `member` responded to the status request with its expected replica ID.
+    /// Returns whether `member` responded to the status request. A response from a different node at the same
+    /// address does not count.
     pub(super) fn is_reachable(&self, member: &Member) -> bool {
         self.statuses.contains_key(&member.replica_id)
     }
@@ -94,8 +98,8 @@ impl ClusterSnapshot {
     }
 }
 
-/// Requests the status of all `members` concurrently, and returns the results by replica ID. Omits nodes that
-/// do not respond, or that respond with a different replica ID.
+/// Requests the status of all `members` concurrently, and returns the results by replica ID. Omits a member
+/// if it does not respond, or if a different node responds at its address.
 pub(super) async fn fetch_statuses<'a>(
     client: &Client,
     members: impl Iterator<Item = &'a Member>,

@@ -13,11 +13,11 @@ use sojourn_toolkit::output::Output;
 use super::MembershipCommand;
 use super::snapshot::fetch_statuses;
 
-/// How long to keep comparing digests. Under load, each round finds some replicas that differ because of
-/// in-flight writes.
+/// How long to keep comparing the replicas' digests (content hashes) before verification fails. Under load,
+/// several rounds are needed, because in-flight writes make some replicas differ in each round.
 const VERIFICATION_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The delay between two rounds of digest comparison.
+/// The delay between two rounds of comparing the replicas' content hashes.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The result of verifying the replicas after a membership change.
@@ -29,9 +29,9 @@ pub(super) struct ReplicaVerification {
 }
 
 impl ReplicaVerification {
-    /// Compares digests until the replicas of every partition have matched at least once, or until
-    /// `VERIFICATION_TIMEOUT`. Also checks the replica counts, and that the `drained` nodes have handed over
-    /// all their data.
+    /// Compares the replicas' digests (content hashes) repeatedly, until every partition has matched at least
+    /// once or `VERIFICATION_TIMEOUT` passes. Also checks that no partition is under-replicated, and that the
+    /// `drained` nodes have handed over all their data.
     pub(super) async fn run(command: &MembershipCommand<'_>, drained: &[Member]) -> Result<Self, CliError> {
         let started_at = host::now();
         let mut matched = BTreeSet::new();
@@ -120,8 +120,8 @@ fn find_under_replication(layout: &Layout) -> Vec<String> {
     short
 }
 
-/// Returns the partitions whose replicas all reported the same digest. The global partition, which every node
-/// stores, is numbered last.
+/// Returns the numbers of the partitions whose replicas all reported the same digest (content hash). The
+/// global partition, which every node stores, has the number after the last session partition.
 fn partitions_with_equal_digests(
     layout: &Layout,
     statuses: &BTreeMap<u32, GetStatusResponse>,
@@ -146,7 +146,8 @@ fn partitions_with_equal_digests(
         .collect()
 }
 
-/// Describes why a drained node's handover cannot be confirmed, or returns `None` if it is complete.
+/// Describes why it cannot be confirmed that other replicas have all data from a drained node. Returns `None`
+/// if they have confirmed it.
 fn describe_unconfirmed_handover(node: &Member, status: Option<&GetStatusResponse>) -> Option<String> {
     let Some(status) = status else { return Some(format!("{} is no longer reachable", node.name)) };
     match status.handover {

@@ -13,8 +13,8 @@ use time::{Duration, OffsetDateTime};
 use super::{ClusterSpec, NodeSpec};
 use crate::args::PrepareArgs;
 
-/// The clients that get a certificate. Nodes reserve connections for `operator`, so that it can connect even
-/// when applications have reached the limit.
+/// The names of the clients that get a certificate. `operator` is separate because nodes reserve connections
+/// for that name, so it can connect even when applications have reached the connection limit.
 const CLIENT_NAMES: [&str; 2] = ["application", "operator"];
 
 /// How long the CA certificate is valid, in days.
@@ -33,7 +33,8 @@ impl PreparedClusterDir {
         Self { dir: dir.to_owned() }
     }
 
-    /// Reads `cluster.toml` from an earlier run. Returns `None` if the file does not exist.
+    /// Reads the `cluster.toml` that an earlier run of `sojourn prepare` wrote. Returns `None` if the file
+    /// does not exist.
     pub(super) fn read_cluster_spec(&self) -> Result<Option<ClusterSpec>, CliError> {
         let path = self.dir.join("cluster.toml");
         let text = match fs::read_to_string(&path) {

@@ -18,18 +18,19 @@ use super::args::PrepareArgs;
 /// The port that a node listens on if its address does not include one.
 const PORT_DEFAULT: u16 = 7001;
 
-/// The maximum number of seeds in a generated configuration. The bootstrap node waits until more than half of
-/// its other seeds respond.
+/// The maximum number of seeds (the addresses that a starting node contacts to join) in a generated
+/// configuration. The list is kept short because the node that creates the cluster first waits for more than
+/// half of the other seeds to respond.
 const SEEDS_MAX: usize = 5;
 
-/// The ID and nodes of a prepared cluster, as stored in `cluster.toml`.
+/// The ID and nodes of a cluster that `sojourn prepare` generates, as stored in `cluster.toml`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct ClusterSpec {
     cluster_id: String,
     nodes: Vec<NodeSpec>,
 }
 
-/// The name, region and address of one node in a prepared cluster.
+/// The name, region and address of one node in a cluster that `sojourn prepare` generates.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct NodeSpec {
     name: String,
@@ -59,8 +60,8 @@ impl NodeSpec {
 }
 
 impl ClusterSpec {
-    /// Returns up to `SEEDS_MAX` seed addresses, starting with the first node of each region. A joining node
-    /// needs to reach only one of them.
+    /// Returns up to `SEED_ADDRESSES_MAX` addresses that a starting node can contact to join the cluster. The
+    /// first node of each region comes first. A joining node needs to reach only one address.
     fn seeds(&self) -> Vec<&str> {
         let is_first =
             |index: usize| self.nodes[..index].iter().all(|node| node.region != self.nodes[index].region);

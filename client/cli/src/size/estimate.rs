@@ -1,5 +1,5 @@
-//! Estimates resources from measured unit costs, which docs/deploy/sizing.md also lists. This module is pure:
-//! it uses no clock, randomness or I/O.
+//! Estimates a cluster's resource needs from the measured cost of each request and session.
+//! docs/deploy/sizing.md lists the same costs. This module is pure: it uses no clock, randomness or I/O.
 
 /// The default number of replicas of each partition in a region.
 pub(super) const REPLICAS_PER_REGION: u64 = 3;
@@ -10,17 +10,18 @@ const READ_CPU_US: f64 = 10.5;
 /// The CPU time of one write on the node that accepts it, in microseconds.
 const WRITE_CPU_US: f64 = 13.1;
 
-/// The CPU time of applying one replicated write on each other replica, in microseconds.
+/// The CPU time that a replica spends applying one write that another node accepted, in microseconds.
 const APPLY_CPU_US: f64 = 17.2;
 
-/// The cache memory used by a logged-in session and its principal record, excluding attribute names and
+/// The cache memory used by a logged-in session and the record of its user, excluding attribute names and
 /// values.
 const SESSION_MEMORY_OVERHEAD_BYTES: u64 = 394;
 
 /// The disk space used by a session, excluding attribute names and values.
 const SESSION_DISK_OVERHEAD_BYTES: u64 = 823;
 
-/// The bytes that an unbatched write sends to each other region, excluding the changed data.
+/// The bytes sent to each other region to replicate one write, excluding the changed data. It assumes that
+/// writes are not batched.
 const WRITE_WAN_OVERHEAD_BYTES: u64 = 106;
 
 /// The highest acceptable CPU utilization of a node while another node in its region is down.
@@ -71,8 +72,8 @@ pub(super) struct SizingEstimate {
     pub(super) wan_bytes_per_s: u64,
 }
 
-/// Returns the estimate with the fewest nodes that can handle the workload, or `None` if it needs more than
-/// `NODES_MAX` per region.
+/// Returns the estimate with the fewest nodes that can handle the workload, or `None` if each region would
+/// need more than `NODES_PER_REGION_MAX` nodes.
 pub(super) fn estimate_smallest_cluster(
     workload: &ExpectedWorkload,
     machine: &MachineSpec,
@@ -88,7 +89,7 @@ pub(super) fn estimate_smallest_cluster(
 
 fn estimate_for_node_count(nodes: u64, workload: &ExpectedWorkload, machine: &MachineSpec) -> SizingEstimate {
     // All regions have the same write rate, so a region's replicas apply every region's writes. Subtract the
-    // replica that accepts each local write, which `WRITE_CPU_US` covers.
+    // replica that accepts each local write, which `CPU_US_PER_ACCEPTED_WRITE` covers.
     let applied = workload.writes_per_s as f64 * (workload.regions * REPLICAS_PER_REGION - 1) as f64;
     let cpu_us = workload.reads_per_s as f64 * READ_CPU_US
         + workload.writes_per_s as f64 * WRITE_CPU_US

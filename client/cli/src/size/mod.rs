@@ -11,13 +11,13 @@ use self::estimate::{
 };
 use super::args::SizeArgs;
 
-/// Without `--reads`, each session is assumed to be read once in this many seconds.
+/// The assumed time between two reads of a session, in seconds, if `--reads` is not given.
 const SECONDS_PER_READ: u64 = 10;
 
-/// Without `--writes`, one write is assumed for this many reads.
+/// The assumed ratio of reads to writes, if `--writes` is not given.
 const READS_PER_WRITE: u64 = 10;
 
-/// Prints the estimated number of nodes and their resource usage per region.
+/// Prints how many nodes each region needs for a workload, and their estimated resource usage.
 pub(crate) fn run(args: &SizeArgs, output: &Output) -> Result<(), CliError> {
     let regions = u64::from(args.regions);
     let reads_per_s = args.reads.unwrap_or((args.sessions / regions).div_ceil(SECONDS_PER_READ));

@@ -22,7 +22,7 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 /// The timeout of each status request.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The longest wait for a key press before the screen is redrawn.
+/// How often the screen is redrawn while no key is pressed.
 const REDRAW_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Shows the dashboard until the user presses `q`, Esc or Ctrl-C.

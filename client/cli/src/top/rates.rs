@@ -8,7 +8,7 @@ use sojourn_client::cluster_types::{CallDurations, GetStatusResponse};
 use sojourn_toolkit::cluster::NodeView;
 use tokio::time::Instant;
 
-/// The number of samples to keep. Rates are computed between the oldest and the newest sample.
+/// The number of recent status samples to keep. Rates are computed between the oldest and the newest sample.
 const SAMPLES_MAX: usize = 6;
 
 /// The method names that count as reads in a node's request statistics.
@@ -21,7 +21,7 @@ pub(super) struct ClusterSample {
     pub(super) views: Vec<NodeView>,
 }
 
-/// A sliding window of the most recent cluster samples.
+/// A sliding window of the most recent status samples of the cluster.
 #[derive(Default)]
 pub(super) struct SampleHistory {
     samples: VecDeque<ClusterSample>,
@@ -129,8 +129,8 @@ impl SampleHistory {
         self.samples.back()
     }
 
-    /// Returns a node's load over the sample window, or `None` if the node did not respond or has only one
-    /// sample since it started.
+    /// Returns a node's request rates and resource usage over the retained samples. Returns `None` if the
+    /// node is missing from the latest sample, or has only one sample since it started.
     pub(super) fn node_load(&self, node: &str) -> Option<LoadStats> {
         let status_in = |sample: &ClusterSample| {
             let view = sample.views.iter().find(|view| view.node.name == node)?;

@@ -17,7 +17,7 @@ use super::rates::{ClusterSample, LoadStats, RequestHistogram, SampleHistory};
 use crate::doctor::diagnose;
 use crate::time_format::human_duration;
 
-/// The data is marked as stale after this many refresh intervals without a new sample.
+/// The number of status poll intervals without a response after which the dashboard marks its data as stale.
 const STALE_AFTER_REFRESHES: u32 = 5;
 
 const COLUMNS: [&str; 11] =
@@ -26,10 +26,11 @@ const COLUMNS: [&str; 11] =
 /// Minimum column widths that fit typical values, so that the columns do not jump between refreshes.
 const MIN_WIDTHS: [usize; COLUMNS.len()] = [0, 0, 0, 0, 6, 0, 6, 4, 9, 9, 6];
 
-/// A narrow terminal omits these columns, in this order, instead of truncating all of them.
+/// The columns that are dropped, in this order, until the table fits a narrow terminal. Otherwise all columns
+/// would be truncated.
 const OPTIONAL_COLUMNS: [&str; 3] = ["DISK", "MEMORY", "SESSIONS"];
 
-/// Draws the cluster summary, node table and health findings for the latest sample.
+/// Draws the cluster summary, the node table and any health problems, from the latest status sample.
 pub(super) fn draw(frame: &mut Frame, history: &SampleHistory, now: Instant, table: &mut TableState) {
     let Some(sample) = history.latest_sample() else { return };
     let findings = finding_lines(sample, frame.area().width);

@@ -12,12 +12,14 @@ use crate::client::{ClientInner, RequestSettings};
 use crate::retry::AttemptError;
 use crate::runtime;
 
-/// The delay before each liveness probe of a slow node. It is also the probe's timeout.
+/// The delay before each liveness probe of a node that is slow to respond. Each probe also times out after
+/// this duration.
 const PROBE_INTERVAL: Duration = Duration::from_millis(125);
 
 impl ClientInner {
-    /// Makes one attempt at `node`. If that node becomes unresponsive, also sends the request to `other` and
-    /// returns the first final response. The request must be safe to execute twice.
+    /// Sends the request to `node`. If that node becomes unresponsive, also sends the request to the node
+    /// that `second_node` returns. The first success or non-retryable error wins. The request must be safe to
+    /// execute twice.
     pub(super) async fn hedged_attempt(
         &self,
         node: &NodePool,

@@ -1,5 +1,5 @@
-//! Sends one request over the pipeline streams: chooses the node for each attempt, and classifies the
-//! outcome.
+//! Sends one request over the nodes' multiplexed streams. Chooses the node for each attempt, and classifies
+//! the outcome.
 
 mod hedge;
 mod region_fallback;
@@ -21,8 +21,8 @@ use crate::retry::{AttemptError, RetryLimits, RetryableRequest, run_with_retries
 use crate::routing::RouteTarget;
 use crate::runtime;
 
-/// The maximum amount by which the node's timeout is shorter than the client's, in milliseconds. The margin
-/// lets the node's more informative error arrive before the client gives up.
+/// The maximum margin, in milliseconds, by which the timeout sent to a node is shorter than the client's own
+/// timeout. The margin lets the node's more informative error arrive before the client gives up.
 const RESPONSE_MARGIN_MS_MAX: u128 = 50;
 
 /// A request and the failover state that it keeps between attempts.
@@ -31,7 +31,8 @@ struct RoutedRequest<'c> {
     target: RouteTarget,
     request: Call,
     settings: RequestSettings,
-    /// True if the request may be retried at another node after an unknown outcome.
+    /// True if the request may be retried at another node, even when an earlier attempt may already have been
+    /// applied.
     can_retry_elsewhere: bool,
     routes: Arc<Routes>,
     round_robin_offset: usize,
@@ -40,10 +41,11 @@ struct RoutedRequest<'c> {
     pinned_node: Option<PinnedNode>,
 }
 
-/// The node that must receive all retries of a write with an unknown outcome. No other node knows the write's
-/// idempotency key.
+/// The node that must receive all retries of a write that may already have been applied. No other node knows
+/// the write's idempotency key, so another node would apply the write again.
 struct PinnedNode {
     node: Arc<NodePool>,
+    /// The node's incarnation (a number that increases at each restart) when it received the write, if known.
     incarnation: Option<u32>,
 }
 
@@ -116,11 +118,11 @@ impl RetryableRequest for RoutedRequest<'_> {
 }
 
 impl RoutedRequest<'_> {
-    /// Switches to the latest layout. Clears `tried_nodes` if the layout has changed, because node indexes
-    /// differ between layouts.
+    /// Switches to the client's latest routing table. If the table has changed, clears `tried_node_indexes`,
+    /// because node indexes differ between tables.
     ///
-    /// The pinned node is not looked up again. If its address has changed, it has restarted and cannot
-    /// recognize the write.
+    /// `pinned_node` is not looked up again. If that node's address has changed, it has restarted and cannot
+    /// recognize the retried write.
     fn refresh_routes(&mut self) {
         let newest = self.inner.routes();
         if !Arc::ptr_eq(&newest, &self.routes) {
@@ -148,8 +150,8 @@ impl RoutedRequest<'_> {
 }
 
 impl ClientInner {
-    /// Makes one attempt at `node`, and updates the node's health. If `required_incarnation` is set, the
-    /// request is sent only to that incarnation of the node.
+    /// Sends the request to `node` once, and updates the node's health. If `required_incarnation` is set, the
+    /// request is not sent if the node has restarted since that incarnation.
     async fn attempt_at_node(
         &self,
         node: &NodePool,
@@ -216,13 +218,14 @@ fn is_write(call: &Call) -> bool {
     !matches!(call, Call::Get(_) | Call::BatchGet(_) | Call::Receipt(_))
 }
 
-/// Returns true if the error shows that the node cannot currently serve other requests either.
+/// Returns true if the error concerns the node as a whole and not only this request: the node is not ready,
+/// is overloaded, or its storage failed.
 fn indicates_unhealthy_node(error: &Error) -> bool {
     matches!(error.reason(), "NOT_READY" | "OVERLOADED" | "STORE_FAILED")
 }
 
-/// Returns true if `changes` modifies no attributes, counters or sets. It may contain a login, because a
-/// repeated login has the same effect and yields the same ID.
+/// Returns true if `changes` modifies no attributes, counters or sets. A login does not count as a change
+/// here, because repeating a login has the same effect and yields the same session ID.
 fn has_no_content_changes(changes: &Changes) -> bool {
     let Changes { set_attributes, remove_attributes, add_counters, change_sets, .. } = changes;
     set_attributes.is_empty()
@@ -233,8 +236,8 @@ fn has_no_content_changes(changes: &Changes) -> bool {
 
 /// Returns true if a request may be sent to two nodes concurrently.
 ///
-/// Logins are excluded. If a policy limits the number of sessions per principal, the duplicate could revoke
-/// the first session.
+/// Logins are excluded. If a policy limits the number of sessions per principal, the session from the
+/// duplicate login could cause the first session to be revoked.
 fn is_safe_to_hedge(call: &Call) -> bool {
     match call {
         Call::Create(create) => {
@@ -246,10 +249,10 @@ fn is_safe_to_hedge(call: &Call) -> bool {
     }
 }
 
-/// Returns true if a request with an unknown outcome may be retried at another node.
+/// Returns true if a request that may already have been applied can be retried at another node.
 ///
 /// Only the node that applied a write knows its idempotency key, so the write itself must be idempotent. A
-/// repeated `Create` with a generated ID is harmless, because it creates a separate session.
+/// repeated `Create` with a node-generated ID is harmless, because it creates a separate session.
 fn is_safe_to_retry_elsewhere(call: &Call) -> bool {
     match call {
         Call::Get(_) | Call::BatchGet(_) | Call::Touch(_) | Call::Revoke(_) | Call::Receipt(_) => true,

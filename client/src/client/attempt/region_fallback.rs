@@ -10,11 +10,11 @@ use crate::error::Error;
 use crate::retry::AttemptError;
 
 impl RoutedRequest<'_> {
-    /// Resends the request to a healthy node in a region that the responding node could not reach. Returns
-    /// the original `error` if there is no such node, or if that attempt fails with a retryable error.
+    /// Handles an `error` in which a node reports that it could not look the session up in some regions.
+    /// Resends the request to a healthy node in one of those regions. Returns the original `error` if there
+    /// is no such node, or if that attempt fails with a retryable error.
     ///
-    /// This is one extra attempt after a final response, and not a failover. Any error that it returns is
-    /// final.
+    /// This is a single extra attempt, and not a failover: no error that it returns is retried.
     pub(super) async fn try_unreached_region(&self, error: Error) -> Result<Reply, AttemptError> {
         let Some(node) = self.find_node_in_unreached_region(&error) else {
             return Err(AttemptError::Final(error));

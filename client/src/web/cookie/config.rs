@@ -31,8 +31,8 @@ pub enum SameSite {
 /// How the session ID is protected in the cookie.
 #[derive(Clone, Debug, Default)]
 pub enum CookieMode {
-    /// The cookie contains the plain ID, which is 256 random bits and cannot be guessed. Each forged cookie
-    /// costs one failed lookup.
+    /// The cookie contains the plain session ID, which is 256 random bits and cannot be guessed. A forged
+    /// cookie is detected only when a node fails to find its session, so each one costs a request.
     #[default]
     Plain,
     /// The ID is signed with HMAC-SHA-256, so a forged cookie is detected without contacting a node.
@@ -42,7 +42,7 @@ pub enum CookieMode {
     Encrypted(CookieKeys),
 }
 
-/// The cookie's name, attributes and mode. Set fields directly.
+/// The session cookie's name and attributes, and whether it is signed or encrypted. Set fields directly.
 #[derive(Clone, Debug)]
 pub struct CookieConfig {
     /// The cookie's name, at most 128 characters. Default: `__Host-session`, which browsers accept only from

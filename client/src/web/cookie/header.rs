@@ -9,17 +9,18 @@ use super::{CookieConfig, CookiePayload, SameSite};
 
 /// The maximum accepted length of a cookie value, in bytes. This layer never sets a longer one.
 const VALUE_BYTES_MAX: usize = 4_096;
-/// The maximum number of session cookies to decode per request. Other paths and domains can add cookies with
-/// the same name.
+/// The maximum number of session cookies to decode per request. A request can have several, because other
+/// paths and domains can set cookies with the same name.
 const DECODED_COOKIES_MAX: usize = 16;
-/// The maximum number of session cookies to look up per request. Each lookup may cost a read.
+/// The maximum number of session cookies to look up per request. The limit is low because each lookup may
+/// send a read to a node.
 const COOKIE_LOOKUPS_MAX: usize = 4;
 
 /// A well-formed session cookie from a request.
 #[derive(Clone)]
 pub(in crate::web) struct RequestCookie {
     pub(in crate::web) payload: CookiePayload,
-    /// True if the cookie was signed or encrypted with an older key.
+    /// True if the cookie was signed or encrypted with a key other than the newest, so it should be reissued.
     pub(in crate::web) uses_old_key: bool,
 }
 

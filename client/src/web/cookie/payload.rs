@@ -19,13 +19,14 @@ const TOKEN_SEPARATOR: char = '.';
 #[derive(Clone, PartialEq, Eq)]
 pub(in crate::web) struct CookiePayload {
     pub(in crate::web) id: SessionId,
-    /// The causal token for the state that the user has already seen. Empty if the cookie has none.
+    /// The causal token that lets the user read their own writes in any region. Empty if the cookie has none.
     pub(in crate::web) token: CausalToken,
 }
 
 impl CookiePayload {
-    /// Parses the output of [`Content::encode`], and returns `None` for any other text. A causal token larger
-    /// than `token_bytes_max` is dropped, so the read does not wait for it.
+    /// Parses the output of [`Self::encode`], and returns `None` for any other text. A causal token larger
+    /// than `token_bytes_max` is dropped, so the session is then read without waiting for that token's
+    /// writes.
     pub(super) fn parse(text: &str, token_bytes_max: usize) -> Option<Self> {
         let (id, token) = text.split_once(TOKEN_SEPARATOR).unwrap_or((text, ""));
         let decodes_to_len =

@@ -24,7 +24,7 @@ pub async fn connect_to_region(
     connect_to_endpoints(state, endpoints, region, timeout).await
 }
 
-/// Connects a client that uses `node` as its only seed.
+/// Connects a client to the cluster, using only `node` as the initial contact point.
 pub async fn connect_via_node(
     state: &ClusterState,
     node: &NodeEntry,

@@ -10,7 +10,7 @@ use sojourn_node::security::identity::valid_name;
 use crate::args::access::AccessArgs;
 use crate::error::CliError;
 
-/// The reserved context name that selects the local cluster.
+/// The reserved `--context` name that selects the local development cluster of `sojourn up`.
 pub const LOCAL_CONTEXT_NAME: &str = "local";
 
 /// The endpoints and TLS files needed to connect to a cluster.
@@ -43,20 +43,21 @@ impl ConnectionSettings {
     }
 }
 
-/// The contents of the user's `contexts.toml`.
+/// The user's saved cluster connections (contexts), as stored in `contexts.toml`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Contexts {
-    /// The name of the selected context. `None` selects the local cluster.
+    /// The name of the saved connection that commands use by default. `None` selects the local cluster of
+    /// `sojourn up`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub current: Option<String>,
-    /// The connection settings of each context, by context name.
+    /// The settings of each saved cluster connection, by context name.
     #[serde(default)]
     pub contexts: BTreeMap<String, ConnectionSettings>,
 }
 
 impl Contexts {
-    /// Reads the user's contexts file. A missing file is treated as empty.
+    /// Reads the saved cluster connections from `contexts.toml`. A missing file is treated as empty.
     pub fn read() -> Result<Self, CliError> {
         let Some(path) = contexts_file_path() else { return Ok(Self::default()) };
         match sojourn_files::text::read(&path) {
@@ -72,7 +73,7 @@ impl Contexts {
         toml::from_str(text.trim_start_matches('\u{feff}')).map_err(|error| error.to_string())
     }
 
-    /// Atomically replaces the user's contexts file.
+    /// Saves the cluster connections, atomically replacing `contexts.toml`.
     pub fn write(&self) -> Result<(), CliError> {
         let path = contexts_file_path().ok_or_else(|| {
             CliError::Failed("cannot save contexts: neither XDG_CONFIG_HOME nor HOME is set".to_owned())
@@ -96,7 +97,8 @@ impl Contexts {
         })
     }
 
-    /// Adds or replaces a context. The first context to be added becomes the current context.
+    /// Saves `settings` as the context `name`, replacing any context with that name. The first context to be
+    /// added becomes the default.
     pub fn add(&mut self, name: &str, settings: ConnectionSettings) -> Result<(), CliError> {
         if name == LOCAL_CONTEXT_NAME || !valid_name(name) {
             let rule = "a context name must be 1 to 64 characters from [a-z0-9_.-] and cannot be \"local\"";
@@ -109,7 +111,8 @@ impl Contexts {
         Ok(())
     }
 
-    /// Makes `name` the current context. The name `local` selects the local cluster.
+    /// Makes commands use the context `name` by default. The name `local` selects the local cluster of
+    /// `sojourn up`.
     pub fn select(&mut self, name: &str) -> Result<(), CliError> {
         self.current = if name == LOCAL_CONTEXT_NAME {
             None
@@ -119,7 +122,8 @@ impl Contexts {
         Ok(())
     }
 
-    /// Removes a context. If it was the current context, the local cluster is selected.
+    /// Removes the saved context `name`. If it was the default, commands use the local cluster of `sojourn
+    /// up` instead.
     pub fn remove(&mut self, name: &str) -> Result<(), CliError> {
         self.connection_settings(name)?;
         self.contexts.remove(name);

@@ -20,7 +20,7 @@ use crate::wan::LinkMode;
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(tag = "command", rename_all = "snake_case")]
 pub enum ControlRequest {
-    /// Partitions or heals the link between two regions.
+    /// Creates or heals an emulated network partition between two regions.
     SetLink {
         /// The region at the sending end of the link.
         from: String,
@@ -28,12 +28,12 @@ pub enum ControlRequest {
         to: String,
         /// Whether to change only the direction from `from` to `to`, instead of both directions.
         one_way: bool,
-        /// The link's new mode.
+        /// Whether the link should now forward, hold or reject traffic.
         mode: LinkMode,
     },
-    /// Heals every link.
+    /// Heals all emulated network partitions between regions.
     HealAll,
-    /// Lists the links between regions.
+    /// Lists the state of the emulated network links between regions.
     Links,
     /// Kills a node immediately, simulating a crash.
     Kill {
@@ -60,7 +60,7 @@ pub enum ControlRequest {
 pub enum ControlResponse {
     /// The command succeeded and returns no data.
     Done,
-    /// The state of every link, with one entry per direction.
+    /// The state of every emulated link between regions, with one entry per direction.
     Links(Vec<LinkReport>),
     /// The state of every node process.
     Nodes(Vec<NodeProcessReport>),

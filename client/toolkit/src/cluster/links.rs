@@ -19,12 +19,12 @@ pub struct WanLinks {
     proxies: Vec<Proxy>,
 }
 
-/// The state of one direction of a link, as shown by `sojourn link list`.
+/// The state of one direction of an emulated link between two regions, as shown by `sojourn link list`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct LinkReport {
-    /// The source region.
+    /// The region that sends traffic over this link.
     pub from: String,
-    /// The destination region.
+    /// The region that receives traffic over this link.
     pub to: String,
     /// Whether the link is up, partitioned or resetting connections.
     pub mode: LinkMode,
@@ -39,7 +39,8 @@ pub struct LinkReport {
 }
 
 impl WanLinks {
-    /// Opens a proxy for every ordered pair of nodes in different regions.
+    /// Creates the emulated links between all regions, and starts a TCP proxy for every ordered pair of nodes
+    /// in different regions.
     pub(crate) async fn start(plan: &LocalClusterSpec) -> Result<Self, CliError> {
         let mut links = Self::default();
         for from in &plan.state.regions {
@@ -109,7 +110,7 @@ impl WanLinks {
         self.by_direction.values().for_each(|link| link.set_mode(LinkMode::Up));
     }
 
-    /// Returns the state of every link, with one entry per direction.
+    /// Returns the state of every emulated link between regions, with one entry per direction.
     pub fn link_reports(&self) -> Vec<LinkReport> {
         let report = |((from, to), link): (&(String, String), &Arc<Link>)| LinkReport {
             from: from.clone(),

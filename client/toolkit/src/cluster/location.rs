@@ -22,13 +22,13 @@ const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(5);
 pub enum ClusterLocation {
     /// A local cluster started with `sojourn up`, identified by its data directory.
     Local(PathBuf),
-    /// A cluster reached through `--endpoints` or a context.
+    /// A cluster reached through `--endpoints` or a saved connection (`--context`).
     Remote(ConnectionSettings),
 }
 
 impl ClusterLocation {
-    /// Returns the cluster selected by the command's options. Falls back to the current context, and then to
-    /// the default data directory.
+    /// Returns the cluster selected by `--endpoints`, `--context` or `--data`. Without any of those options,
+    /// uses the default saved context or, if there is none, the local cluster in the default data directory.
     pub fn resolve(args: &AccessArgs, named: Option<Named>) -> Result<Self, CliError> {
         let from_context =
             |contexts: &Contexts, name: &str| contexts.connection_settings(name).cloned().map(Self::Remote);
@@ -49,7 +49,7 @@ impl ClusterLocation {
     /// Returns the data directory of the local cluster.
     ///
     /// # Errors
-    /// The cluster is remote.
+    /// Returns a usage error if the cluster is remote.
     pub fn local_dir(&self) -> Result<&Path, CliError> {
         match self {
             Self::Local(dir) => Ok(dir),
@@ -60,8 +60,8 @@ impl ClusterLocation {
         }
     }
 
-    /// Returns the cluster's nodes and TLS files. Reads them from disk for a local cluster, and queries a
-    /// remote cluster.
+    /// Returns the cluster's node addresses and TLS file paths. For a local cluster, reads them from disk.
+    /// For a remote cluster, asks one of its endpoints for the nodes.
     pub async fn load_state(&self) -> Result<ClusterState, CliError> {
         match self {
             Self::Local(dir) => ClusterState::read(dir),
@@ -70,7 +70,8 @@ impl ClusterLocation {
     }
 }
 
-/// Builds the state of a remote cluster by asking one of its endpoints for the list of nodes.
+/// Asks one of a remote cluster's endpoints for the list of nodes, and returns their addresses together with
+/// the TLS file paths.
 async fn discover_remote_cluster(settings: &ConnectionSettings) -> Result<ClusterState, CliError> {
     let tls = TlsConfig::from_files(&settings.ca, &settings.cert, &settings.key)
         .map_err(|error| CliError::Usage(error.to_string()))?;

@@ -10,8 +10,8 @@ use tokio::process::{Child, Command};
 
 use crate::error::CliError;
 
-/// How long a node may take to shut down before it is killed. This allows for the default
-/// `api.drain_timeout_ms`, plus more than that again to flush to disk.
+/// How long a node may take to shut down before it is killed. It is more than twice the default
+/// `api.drain_timeout_ms`, which leaves time to flush to disk after in-flight requests finish.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(15);
 /// The program name (`argv[0]`) that makes this binary run as a node.
 const NODE_PROGRAM_NAME: &str = "sojournd";
@@ -22,7 +22,8 @@ pub(crate) struct NodeProcess {
     name: String,
     log_file: PathBuf,
     child: Option<Child>,
-    /// Whether an exit needs no error report, because it was requested or has already been reported.
+    /// Whether the process may exit without an error being reported. It is true if the exit was requested, or
+    /// has already been reported once.
     is_exit_expected: bool,
 }
 

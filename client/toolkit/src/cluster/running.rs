@@ -30,8 +30,8 @@ pub struct LocalCluster {
 }
 
 impl LocalCluster {
-    /// Creates any missing files, and starts the links and nodes. Does not wait for the nodes to become
-    /// ready.
+    /// Creates any missing cluster files, and starts the emulated links between regions and the node
+    /// processes. Does not wait for the nodes to become ready.
     pub async fn start(spec: LocalClusterSpec) -> Result<Self, CliError> {
         check_ports(&spec.state)?;
         spec.create_files()?;
@@ -60,8 +60,8 @@ impl LocalCluster {
         &self.links
     }
 
-    /// Waits until all nodes are ready and agree on a layout with no rebalancing in progress. Calls
-    /// `on_progress` with the nodes' statuses after each poll.
+    /// Waits until all nodes are ready, agree on the assignment of partitions, and have finished rebalancing.
+    /// Calls `on_progress` with the nodes' statuses after each poll.
     pub async fn wait_until_ready(&self, mut on_progress: impl FnMut(&[NodeView])) -> Result<(), CliError> {
         let started = host::now();
         loop {
@@ -90,8 +90,8 @@ impl LocalCluster {
         ))
     }
 
-    /// Fetches the status of every node, optionally with partition digests. An unreachable node's view
-    /// contains the error.
+    /// Fetches the status of every node, optionally with each partition's digest (content hash). For an
+    /// unreachable node, the result contains the error instead.
     pub async fn fetch_node_views(&self, include_digests: bool) -> Vec<NodeView> {
         match connect_to_region(self.state(), None, STATUS_TIMEOUT).await {
             Ok(client) => fetch_node_views(&client, self.state(), include_digests).await,
@@ -124,7 +124,8 @@ impl LocalCluster {
         Err(CliError::Failed(format!("{name} did not become ready within {} s", READY_TIMEOUT.as_secs())))
     }
 
-    /// Waits until all replicas have equal digests. Returns `false` if they still differ after `limit`.
+    /// Waits until the replicas of every partition have equal digests (content hashes). Returns `false` if
+    /// they still differ after `timeout`.
     pub async fn wait_for_convergence(&self, limit: Duration) -> bool {
         let started = host::now();
         loop {

@@ -21,12 +21,13 @@ const REGIONS_DEFAULT: [&str; 3] = ["eu", "us", "ap"];
 const NODES_DEFAULT: u16 = 3;
 /// The port of a local cluster's first node, unless the user chooses another.
 pub const BASE_PORT_DEFAULT: u16 = 7001;
-/// The cache size of each node. By default a node takes half the machine's memory, but these nodes share one
-/// machine.
+/// The cache size of each node in a local cluster. A node's usual default, half of the machine's memory, is
+/// too large because these nodes share one machine.
 const CACHE_BYTES: u64 = 256 << 20;
 
-/// The grants file used when access control is enabled. It gives the only client every role and an
-/// unreachably high rate limit, so that benchmarks measure only the cost of the checks.
+/// The access control rules for a local cluster that enables access control. They give the cluster's only
+/// client every role and an unreachably high rate limit, so that benchmarks measure only the cost of the
+/// checks.
 const ALLOW_ALL_GRANTS: &str = r#"
 [[grant]]
 client = "client"
@@ -38,8 +39,8 @@ client = "client"
 calls_per_second_max = 4_000_000_000
 "#;
 
-/// The addresses that a node dials instead of its peers' advertised addresses, keyed by region and then by
-/// node name.
+/// The proxy addresses through which a node reaches its peers in other regions, keyed by the peer's region
+/// and then by its name.
 pub(crate) type Routes = BTreeMap<String, BTreeMap<String, String>>;
 
 /// Everything needed to start a local cluster: its directory, nodes, ports and settings.
@@ -51,21 +52,21 @@ pub struct LocalClusterSpec {
     pub state: ClusterState,
     /// The latency, jitter and bandwidth of the links between regions.
     pub(crate) link_shape: LinkShape,
-    /// The first node's operations port (console and metrics). The other nodes use the following ports.
-    /// `None` disables the port on all nodes.
+    /// The HTTP port for the first node's web console and metrics. Each further node uses the next higher
+    /// port. `None` disables this listener on all nodes.
     pub operations_base_port: Option<u16>,
-    /// The first node's Redis port. The other nodes use the following ports. `None` disables the port on all
-    /// nodes.
+    /// The Redis port of the first node. Each further node uses the next higher port. `None` disables the
+    /// Redis listener on all nodes.
     pub redis_base_port: Option<u16>,
     /// The storage engine settings of every node.
     pub engine: EngineSection,
-    /// Whether nodes enforce grants and a rate limit, and write an audit log.
+    /// Whether nodes enforce role-based access control and a rate limit, and write an audit log.
     pub has_access_control: bool,
 }
 
 impl LocalClusterSpec {
-    /// Loads the specification of the cluster in `dir`, or creates a new one. Fails if the requested shape or
-    /// port conflicts with an existing cluster.
+    /// Loads the specification of the cluster in `dir`, or creates a new one. Fails if the requested regions,
+    /// node count or base port differ from those of an existing cluster.
     pub fn new(dir: &Path, shape: &ClusterShape, base_port: Option<u16>) -> Result<Self, CliError> {
         create_private_dir(dir)?;
         let dir = fs::canonicalize(dir).map_err(|error| CliError::file_io("cannot find", dir, error))?;
@@ -105,7 +106,7 @@ impl LocalClusterSpec {
         self.state.write(&self.dir)
     }
 
-    /// Returns the address of a node's console and metrics, or `None` if the operations port is disabled.
+    /// Returns the HTTP address of a node's web console and metrics, or `None` if that listener is disabled.
     pub fn operations_address(&self, node: &NodeEntry) -> Option<String> {
         self.address_from_base_port(self.operations_base_port, node)
     }
@@ -234,7 +235,8 @@ struct RedisSection {
 
 #[derive(Serialize)]
 struct ApiSection {
-    /// Whether clients may supply their own session IDs. Enabled because `tower-sessions` generates its own.
+    /// Whether clients may supply their own session IDs. A local cluster enables this, because the
+    /// `tower-sessions` library generates the IDs itself.
     adopted_ids_allowed: bool,
     health_listen: String,
     console_password_file: PathBuf,
@@ -248,7 +250,8 @@ pub struct EngineSection {
     /// How long an expired session is kept before deletion, in milliseconds. `None` uses the node's default.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub removal_margin_ms: Option<u64>,
-    /// The time in which a sweep scans every session once, in milliseconds. `None` uses the node's default.
+    /// How long the background expiry scan takes to visit every session once, in milliseconds. `None` uses
+    /// the node's default.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sweep_interval_ms: Option<u64>,
     /// The maximum size of the replication log on disk, in bytes. `None` uses the node's default.

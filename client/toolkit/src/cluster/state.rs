@@ -11,8 +11,8 @@ use crate::error::CliError;
 /// The name of the state file in the cluster's data directory.
 const STATE_FILE_NAME: &str = "cluster.json";
 
-/// The nodes and file paths that a command needs to connect to a cluster. It contains paths to secrets, but
-/// no secrets.
+/// The node addresses and file paths that a command needs to connect to a cluster. It contains paths to
+/// secrets, but no secrets.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub struct ClusterState {
     /// The cluster ID, which appears in every certificate.
@@ -43,7 +43,7 @@ pub struct NodeEntry {
 }
 
 impl ClusterState {
-    /// Reads the state file in `dir`, or returns `None` if the directory contains no cluster.
+    /// Reads `cluster.json` in `dir`, or returns `None` if the directory contains no cluster.
     pub fn read_if_exists(dir: &Path) -> Result<Option<Self>, CliError> {
         let path = dir.join(STATE_FILE_NAME);
         let text = match fs::read_to_string(&path) {
@@ -58,7 +58,7 @@ impl ClusterState {
         Ok(Some(Self::in_directory(dir, cluster_id, regions, nodes)))
     }
 
-    /// Reads the state file in `dir`, and fails if the directory contains no cluster.
+    /// Reads `cluster.json` in `dir`, and fails if the directory contains no cluster.
     pub fn read(dir: &Path) -> Result<Self, CliError> {
         Self::read_if_exists(dir)?.ok_or_else(|| {
             CliError::Unreachable(format!(
@@ -69,7 +69,7 @@ impl ClusterState {
         })
     }
 
-    /// Atomically writes the state file to `dir`.
+    /// Atomically writes `cluster.json` to `dir`.
     pub(crate) fn write(&self, dir: &Path) -> Result<(), CliError> {
         let path = dir.join(STATE_FILE_NAME);
         let temp_path = dir.join("cluster.json.new");

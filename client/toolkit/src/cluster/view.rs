@@ -1,4 +1,4 @@
-//! Collects the status of all nodes, and compares their partition digests.
+//! Collects the status of all nodes, and compares their digests (the content hash of each partition).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -18,13 +18,14 @@ use crate::error::CliError;
 pub struct NodeView {
     /// The node's name, region and address.
     pub node: NodeEntry,
-    /// Whether the node votes in Raft. Only [`fetch_member_views`] sets this; it is `false` otherwise.
+    /// Whether the node votes in Raft. Only [`fetch_member_views`] fills this in; other functions leave it
+    /// `false`.
     pub is_voter: bool,
     /// The node's status, or the error message if the request failed.
     pub status: Result<GetStatusResponse, String>,
 }
 
-/// Requests the status of every node concurrently, optionally with partition digests.
+/// Requests the status of every node concurrently, optionally with each partition's digest (content hash).
 pub(crate) async fn fetch_node_views(
     client: &Client,
     state: &ClusterState,
@@ -55,7 +56,8 @@ pub async fn fetch_member_views(
     Ok(views)
 }
 
-/// Drops removed members from `state`, because a local cluster's state file still lists them.
+/// Drops from `state` the nodes that have been removed from the cluster. This is needed because a local
+/// cluster's `cluster.json` still lists them.
 fn drop_removed_members(state: &mut ClusterState, members: &[Member]) {
     // A new member can reuse a removed member's name, so drop a node only if every member with that name was
     // removed.
@@ -81,7 +83,7 @@ impl NodeView {
         }
     }
 
-    /// Returns the state label, followed by the reasons if the node is not ready.
+    /// Returns `ready`, `unreachable`, or `not ready` followed by the reasons.
     pub fn readiness_description(&self) -> String {
         match &self.status {
             Ok(status) if !status.ready => format!("not ready: {}", status.not_ready_reasons.join("; ")),
@@ -89,8 +91,8 @@ impl NodeView {
         }
     }
 
-    /// Returns the number of live sessions on the node. For a node of an older release, returns its total
-    /// record count instead.
+    /// Returns the number of live sessions on the node, or `None` if it did not respond. Older releases do
+    /// not report that number, so their total record count is returned instead.
     pub fn live_sessions(&self) -> Option<u64> {
         let status = self.status.as_ref().ok()?;
         Some(status.live_sessions.unwrap_or(status.sessions))
@@ -103,7 +105,7 @@ impl NodeView {
     }
 }
 
-/// Returns whether all nodes are ready and have the same layout, with no rebalancing in progress.
+/// Returns whether all nodes are ready, agree on the assignment of partitions, and have finished rebalancing.
 pub(crate) fn is_cluster_stable(views: &[NodeView]) -> bool {
     let layouts: BTreeSet<(u64, u64)> = views
         .iter()
@@ -114,22 +116,25 @@ pub(crate) fn is_cluster_stable(views: &[NodeView]) -> bool {
     has_one_stable_layout && views.iter().all(NodeView::is_ready)
 }
 
-/// The result of comparing the digests of every partition's replicas.
+/// The result of comparing the digests (content hashes) of every partition's replicas.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct DigestComparison {
-    /// The number of partitions for which at least two replicas returned a digest.
+    /// The number of partitions that could be compared, because at least two replicas returned a content
+    /// hash.
     pub compared_partitions: usize,
-    /// The number of partitions for which only one replica returned a digest.
+    /// The number of partitions that could not be compared, because only one replica returned a content hash.
     pub single_replica_partitions: usize,
-    /// The partitions whose replicas differ. Each maps to its node names, grouped by digest.
+    /// The partitions whose replicas differ, by partition number. Each value groups the names of the nodes
+    /// that have identical content.
     pub divergent_partitions: BTreeMap<u32, Vec<Vec<String>>>,
-    /// The names of the nodes that returned no digests.
+    /// The names of the nodes that returned no partition digests (content hashes), for example because they
+    /// are unreachable.
     pub nodes_without_digests: Vec<String>,
 }
 
 impl DigestComparison {
-    /// Returns whether every node returned digests and all replicas match. A partition with a single replica
-    /// counts as matching.
+    /// Returns whether every node returned digests (content hashes), and the replicas of every partition
+    /// match. A partition with a single replica counts as matching.
     pub fn is_converged(&self) -> bool {
         self.compared_partitions + self.single_replica_partitions > 0
             && self.divergent_partitions.is_empty()
@@ -137,7 +142,7 @@ impl DigestComparison {
     }
 }
 
-/// Compares each partition's digest across all the nodes in `views`.
+/// Compares each partition's digest (content hash) across all the nodes in `views`.
 pub fn compare_digests(views: &[NodeView]) -> DigestComparison {
     let mut comparison = DigestComparison::default();
     let mut partitions: BTreeMap<u32, BTreeMap<Bytes, Vec<String>>> = BTreeMap::new();

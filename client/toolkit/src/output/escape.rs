@@ -20,9 +20,9 @@ pub fn escape_for_terminal(text: &str) -> Cow<'_, str> {
     Cow::Owned(escaped)
 }
 
-/// Returns whether `character` is a control character (C0, DEL, C1), a line or paragraph separator, or a
-/// bidirectional embedding, override or isolate. Joiners and direction marks are not escaped, because names
-/// in many languages need them.
+/// Returns whether `character` could disrupt terminal output: a control character (C0, DEL, C1), a Unicode
+/// line or paragraph separator, or a character that changes the direction of the following text. Zero-width
+/// joiners and direction marks are allowed, because names in many languages need them.
 fn needs_escaping(character: char) -> bool {
     character.is_control()
         || matches!(character, '\u{2028}' | '\u{2029}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')

@@ -1,7 +1,7 @@
 //! Prints the CLI's output, either as human-readable text or as JSON.
 //!
 //! Text from users or applications must never reach a terminal unescaped, so every line, note, table and
-//! error passes through [`plain`].
+//! error passes through [`escape_for_terminal`].
 
 mod escape;
 mod table;

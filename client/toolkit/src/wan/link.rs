@@ -24,7 +24,8 @@ pub enum LinkMode {
     Reset,
 }
 
-/// One direction of the link between two regions, shared by its connections.
+/// One direction of the emulated network link between two regions. All connections between those regions
+/// share it.
 #[derive(Debug)]
 pub struct Link {
     shape: LinkShape,
@@ -35,7 +36,7 @@ pub struct Link {
 }
 
 impl Link {
-    /// Creates a link in the `Up` mode.
+    /// Creates a link that initially forwards traffic, with the given latency, jitter and bandwidth limit.
     pub(crate) fn new(shape: LinkShape) -> Self {
         Self {
             shape,
@@ -51,7 +52,7 @@ impl Link {
         self.shape
     }
 
-    /// Returns the link's current mode.
+    /// Returns whether the link currently forwards, holds or rejects traffic.
     pub(crate) fn mode(&self) -> LinkMode {
         *self.mode.borrow()
     }
@@ -61,12 +62,14 @@ impl Link {
         self.bytes_total.load(Ordering::Relaxed)
     }
 
-    /// Sets the link's mode, which also applies to existing connections.
+    /// Sets whether the link forwards, holds or rejects traffic. The change also applies to existing
+    /// connections.
     pub(crate) fn set_mode(&self, mode: LinkMode) {
         self.mode.send_replace(mode);
     }
 
-    /// Counts `bytes` as sent now, and returns the time at which they arrive at the other end.
+    /// Records that `bytes` bytes enter the link now. Returns the time at which they arrive at the other end,
+    /// given the link's bandwidth, latency and jitter.
     pub(crate) fn schedule_arrival(&self, arrival_order: &mut InOrderArrivals, bytes: usize) -> Instant {
         self.bytes_total.fetch_add(bytes as u64, Ordering::Relaxed);
         let sent_at = self.bandwidth_limiter.lock().schedule_transmission(host::now(), bytes, &self.shape);
@@ -75,8 +78,8 @@ impl Link {
         arrival_order.next_arrival(sent_at, &self.shape, jitter_factor)
     }
 
-    /// Waits until `arrival` and until the link is up. Data held by a network partition incurs the link's
-    /// latency again after the partition heals.
+    /// Waits until the time `arrival` has passed and the link is up. Data held by a network partition incurs
+    /// the link's latency again after the partition heals.
     pub(crate) async fn wait_for_delivery(&self, arrival: Instant) {
         tokio::time::sleep_until(arrival).await;
         let mut mode = self.mode.subscribe();

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 pub(crate) struct LinkShape {
     /// The one-way latency.
     pub(crate) delay: Duration,
-    /// The maximum random deviation from `delay`, in either direction.
+    /// The maximum random deviation above or below `one_way_latency`.
     pub(crate) jitter: Duration,
     /// The bandwidth limit in bytes per second, or `None` if unlimited.
     pub(crate) bandwidth_bytes_per_s: Option<u64>,
@@ -40,8 +40,8 @@ pub(crate) struct InOrderArrivals {
 }
 
 impl InOrderArrivals {
-    /// Returns the arrival time of a chunk transmitted at `sent_at`, which is never before the previous
-    /// chunk's. `jitter_factor` scales the jitter and ranges from -1 to 1.
+    /// Returns the arrival time of a chunk transmitted at `sent_at`. The result is never earlier than the
+    /// previous chunk's arrival. `jitter_factor` scales the link's jitter, and ranges from -1 to 1.
     pub(crate) fn next_arrival(
         &mut self,
         sent_at: Instant,

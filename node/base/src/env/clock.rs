@@ -36,7 +36,7 @@ pub trait Clock: Send + Sync + 'static {
         Now { monotonic: self.monotonic(), wall_ms: self.wall_ms() }
     }
 
-    /// Returns the CPU time used so far in microseconds, or 0 if it is unavailable.
+    /// Returns the CPU time that the process has used so far in microseconds, or 0 if it is unavailable.
     fn cpu_us(&self) -> u64 {
         0
     }

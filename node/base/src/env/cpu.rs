@@ -1,6 +1,7 @@
 //! Reads the CPU time of this process from the operating system.
 
-/// The length of one clock tick in microseconds. Linux reports process times in ticks of 1/100 s (`USER_HZ`).
+/// The unit in which Linux reports a process's CPU time, in microseconds. It is one clock tick (`USER_HZ`) of
+/// 1/100 s.
 const TICK_US: u64 = 10_000;
 
 /// Returns the user and system CPU time that this process has used, in microseconds. Returns 0 on systems

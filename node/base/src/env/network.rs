@@ -23,8 +23,8 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin + 'static> Connection for T {}
 pub struct Endpoints {
     /// The client's address, used for logging and for throttling password guessing.
     pub peer: String,
-    /// The local address that the client connected to. It is a specific address even if the listener is bound
-    /// to a wildcard.
+    /// The local address that the client connected to. It is a concrete IP address even if the listener is
+    /// bound to a wildcard such as `0.0.0.0`.
     pub local: String,
 }
 
@@ -73,8 +73,8 @@ impl Listener for TcpListener {
     }
 }
 
-/// Enables TCP keepalive, so that the kernel closes the connection if the peer disappears. This frees the
-/// peer's connection slot.
+/// Enables TCP keepalive, so that the kernel closes the connection if the peer disappears. Otherwise, a dead
+/// connection would count toward the connection limit indefinitely.
 fn enable_keepalive(stream: &TcpStream) -> io::Result<()> {
     let socket = SockRef::from(stream);
     // No probes are sent while data is unacknowledged, and retransmission alone takes 15 minutes to give up.

@@ -28,8 +28,8 @@ impl SharedRng {
         Self { inner: Arc::new(Mutex::new(StdRng::seed_from_u64(seed))) }
     }
 
-    /// Derives an independent generator from this generator and `label`. Using the derived generator does not
-    /// affect any other.
+    /// Creates a separate generator that is seeded from this generator and `label`. Drawing from the new
+    /// generator does not change the numbers that any other generator produces.
     #[must_use]
     pub fn fork(&self, label: &str) -> StdRng {
         let mut seed: [u8; 32] = self.with(|rng| rng.random());

@@ -6,7 +6,8 @@ use std::pin::Pin;
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::oneshot;
 
-/// Spawns tasks and blocking work. The simulator's implementation ties each task to a simulated host.
+/// Spawns tasks and blocking work. The simulator has its own implementation, which runs each task on its
+/// node's simulated host.
 pub trait Spawn: Send + Sync + 'static {
     /// Runs `task` in the background until it completes or the runtime shuts down.
     fn spawn(&self, name: &'static str, task: Pin<Box<dyn Future<Output = ()> + Send>>);
@@ -14,8 +15,8 @@ pub trait Spawn: Send + Sync + 'static {
     /// Runs blocking work, such as disk I/O, without stalling other tasks.
     fn blocking(&self, work: Box<dyn FnOnce() + Send>);
 
-    /// Runs a long computation on this thread, after moving other tasks off the thread. Simulated time does
-    /// not advance meanwhile.
+    /// Runs a long computation on the current thread, after moving the thread's other tasks elsewhere so that
+    /// they are not blocked. In a simulation, time does not advance while it runs.
     fn compute(&self, work: &mut dyn FnMut()) {
         work();
     }

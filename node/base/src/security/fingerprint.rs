@@ -11,7 +11,7 @@ const FINGERPRINT_BYTES: usize = 8;
 #[serde(into = "String", try_from = "String")]
 pub struct KeyFingerprint([u8; FINGERPRINT_BYTES]);
 
-/// A string could not be parsed as a key fingerprint.
+/// The error for a string that is not a valid key fingerprint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a fingerprint must be four groups of four hexadecimal digits")]
 pub struct ParseFingerprintError;

@@ -3,8 +3,10 @@
 
 use super::{ClusterKey, KeyFingerprint};
 
-/// The current ID key, used for new sessions and tokens, and the additional keys that are accepted for
-/// existing ones.
+/// The keys that hash session IDs and derive token signing keys.
+///
+/// The current key is used for new sessions and tokens. Additional keys are accepted for existing ones during
+/// a key rotation.
 #[derive(Debug)]
 pub struct IdKeys {
     current: ClusterKey,
@@ -13,8 +15,8 @@ pub struct IdKeys {
 }
 
 impl IdKeys {
-    /// Creates the key set and drops duplicate keys. `cluster` is the fingerprint of the cluster key, which
-    /// may be one of the ID keys.
+    /// Creates the key set and drops duplicate keys. `cluster_key_fingerprint` identifies the cluster key,
+    /// which may be among the given keys.
     #[must_use]
     pub fn new(
         current: ClusterKey,
@@ -41,8 +43,10 @@ impl IdKeys {
         (self.current.session_secret(), self.additional_keys.iter().map(ClusterKey::session_secret).collect())
     }
 
-    /// Returns the name and the token signing secret of each key, starting with the current key, which signs
-    /// new tokens. The name is the key's fingerprint, or empty for the cluster key.
+    /// Returns the name and the token signing secret of each key. The current key, which signs new tokens,
+    /// comes first.
+    ///
+    /// A key's name is its fingerprint, except that the cluster key has the empty name.
     #[must_use]
     pub fn token_secrets(&self) -> Vec<(String, [u8; 32])> {
         let name_and_secret = |key: &ClusterKey| {

@@ -34,13 +34,13 @@ pub enum IdentityError {
     /// The bytes are not a valid X.509 certificate.
     #[error("cannot parse the certificate")]
     Unreadable,
-    /// The certificate has no URI SAN, or more than one.
+    /// The certificate does not have exactly one URI subject alternative name (SAN).
     #[error("the certificate has {count} URI subject alternative names, but it must have exactly one")]
     UriNames {
-        /// The number of URI SANs in the certificate.
+        /// The number of URI subject alternative names in the certificate.
         count: usize,
     },
-    /// The URI SAN is not a valid node or client identity.
+    /// The certificate's URI subject alternative name is not a valid node or client identity.
     #[error(
         "the certificate's URI name {uri:?} must be sojourn://<cluster id>/node/<region>/<name> or \
          sojourn://<cluster id>/client/<name>, where each name is 1 to 64 characters from [a-z0-9_.-]"
@@ -109,7 +109,7 @@ impl PeerIdentity {
         Ok((cluster.to_owned(), identity))
     }
 
-    /// Formats this identity as the URI SAN for a certificate.
+    /// Formats this identity as the URI that a certificate must have as its subject alternative name (SAN).
     #[must_use]
     pub fn uri(&self, cluster_id: &str) -> String {
         match self {
@@ -119,7 +119,7 @@ impl PeerIdentity {
     }
 }
 
-/// Returns the URI SAN of a DER certificate. Fails unless there is exactly one.
+/// Returns the URI subject alternative name (SAN) of a DER certificate. Fails unless there is exactly one.
 fn extract_uri_san(der: &[u8]) -> Result<String, IdentityError> {
     let (_, certificate) = X509Certificate::from_der(der).map_err(|_| IdentityError::Unreadable)?;
     let names = certificate.subject_alternative_name().map_err(|_| IdentityError::Unreadable)?;

@@ -15,7 +15,8 @@ const PASSWORD_CHARACTERS_MIN: usize = 12;
 pub struct PasswordFile {
     /// The path of the password file.
     pub path: PathBuf,
-    /// The name of the setting, such as `redis.password_file`, for use in error messages.
+    /// The name of the configuration setting that specifies the file, such as `redis.password_file`. Error
+    /// messages quote it.
     pub setting: String,
 }
 
@@ -53,16 +54,17 @@ pub fn extract_password(text: &str) -> &str {
     text.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n'])
 }
 
-/// The passwords for one port, by user name. Only their hashes are kept in memory.
+/// The passwords that one of the node's ports accepts, by user name. Only their hashes are kept in memory.
 pub struct Passwords(BTreeMap<String, (PasswordFile, Mutex<PasswordState>)>);
 
 #[derive(Default)]
 struct PasswordState {
     /// The hash of the current password. `None` until the file has been read successfully.
     hash: Option<blake3::Hash>,
-    /// Canceled when the password changes, which ends the logins that used it.
+    /// A token that is canceled when the password changes, which logs out the clients that used the old
+    /// password.
     password_changed: CancellationToken,
-    /// The error from the most recent read, or `None` if that read succeeded.
+    /// The error from the most recent attempt to read the password file, or `None` if it succeeded.
     last_error: Option<String>,
 }
 
@@ -84,7 +86,8 @@ impl Passwords {
         }
     }
 
-    /// Returns the error for the first user whose password has never been loaded, if there is one.
+    /// Returns the error for the first password file that has never been read successfully, or `None` if all
+    /// have been.
     #[must_use]
     pub fn load_error(&self) -> Option<String> {
         let mut passwords = self.0.values().map(|(_, current)| current.lock());

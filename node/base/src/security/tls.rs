@@ -24,14 +24,15 @@ use crate::env::Clock;
 
 const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
 
-/// The number of days before its certificate expires at which a node starts to log warnings.
+/// How many days before its certificate expires a node starts to log warnings.
 pub const CERTIFICATE_EXPIRY_WARNING_DAYS: u64 = 30;
 
 /// The paths of a node's TLS files.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct TlsFiles {
-    /// The PEM file with the node's certificate chain. The certificate's URI SAN is the node's identity.
+    /// The PEM file with the node's certificate chain. The certificate's URI subject alternative name (SAN)
+    /// is the node's identity.
     pub cert_file: PathBuf,
     /// The PEM file with the certificate's private key.
     pub key_file: PathBuf,
@@ -50,7 +51,8 @@ pub struct NodeTls {
     pub cluster_id: Arc<str>,
 }
 
-/// The rustls configurations built from one version of the TLS files.
+/// The rustls configurations that were built from the TLS files. A reload of the files replaces all of them
+/// together.
 #[derive(Clone)]
 struct TlsConfigs {
     server: Arc<ServerConfig>,
@@ -159,17 +161,18 @@ impl NodeTls {
         self.configs.borrow().client.clone()
     }
 
-    /// Switches to the configuration in `renewed` for new connections. Existing connections stay open, unless
-    /// their peer is no longer trusted.
+    /// Switches to the reloaded certificates in `renewed` for new connections. Existing connections stay
+    /// open, unless their peer is no longer trusted.
     pub fn renew(&self, renewed: &Self) {
         let loaded = renewed.configs.borrow().clone();
         self.configs.send_replace(loaded);
     }
 
-    /// Watches whether the certificate `chain` of a newly connected peer stays trusted across reloads.
+    /// Checks that a newly connected peer's certificate `chain` is trusted, and keeps checking it whenever
+    /// the TLS files are reloaded.
     ///
-    /// Returns `None` if the chain is not trusted now. Otherwise, returns a future that completes when a CRL
-    /// revokes the certificate or its CA is removed.
+    /// Returns `None` if the chain is not trusted now. Otherwise, returns a future that completes when a
+    /// revocation list revokes the certificate or its CA is removed.
     #[must_use]
     pub fn watch_peer_trust(&self, chain: Vec<CertificateDer<'static>>) -> Option<BoxFuture<'static, ()>> {
         let current = self.configs.clone();
@@ -244,8 +247,8 @@ impl TlsMaterial {
         Ok(builder.with_no_client_auth().with_cert_resolver(self.certified_key.clone()))
     }
 
-    /// Builds the client configuration. It does not check CRLs: the dialer does that with
-    /// [`NodeTls::watch_peer_trust`] before it sends any data.
+    /// Builds the client configuration. It does not check certificate revocation lists, so the caller must
+    /// use [`NodeTls::watch_peer_trust`] before it sends any data.
     fn build_client_config(&self) -> Result<ClientConfig, TlsError> {
         let mut config = ClientConfig::builder_with_details(crypto_provider(), self.time_provider())
             .with_protocol_versions(&[&rustls::version::TLS13])

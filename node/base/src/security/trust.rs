@@ -18,7 +18,7 @@ use x509_parser::prelude::{CertificateRevocationList, FromDer, X509Certificate};
 
 use super::tls::crypto_provider;
 
-/// The cluster's trusted CAs and their CRLs.
+/// The cluster's trusted CAs and their certificate revocation lists (CRLs).
 #[derive(Debug)]
 pub(super) struct TrustStore {
     pub(super) roots: Arc<RootCertStore>,
@@ -26,7 +26,8 @@ pub(super) struct TrustStore {
 }
 
 impl TrustStore {
-    /// Parses the CRLs and creates the trust store. The error identifies an unsupported CRL by its position.
+    /// Parses the certificate revocation lists and creates the trust store. If a list is unsupported, the
+    /// error gives its position in `lists`.
     pub(super) fn new(
         roots: RootCertStore,
         lists: &[CertificateRevocationListDer<'_>],
@@ -108,7 +109,8 @@ pub(super) fn is_signed_by_any(
     ca_certificates.any(|(_, ca_certificate)| crl.verify_signature(ca_certificate.public_key()).is_ok())
 }
 
-/// Accepts any extended key usage, because the TLS handshake already checks it.
+/// A validator that accepts any extended key usage in a certificate, because the TLS handshake already checks
+/// the usage.
 struct AnyKeyUsage;
 
 impl ExtendedKeyUsageValidator for AnyKeyUsage {

@@ -18,23 +18,27 @@ pub use reason::Reason;
 /// The value of the `domain` field in every `google.rpc.ErrorInfo` that Sojourn returns.
 pub const DOMAIN: &str = "sojourn";
 
-/// The error metadata key that lists the regions that were unreachable during a session lookup.
+/// The error metadata key that lists the regions that could not be asked whether they have a session, because
+/// they were unreachable.
 pub const UNREACHABLE_REGIONS_KEY: &str = "unasked_regions";
 
-/// The error metadata key for the time until which the ID of an expired or revoked session cannot be reused.
+/// The error metadata key that says until when the ID of an expired or revoked session cannot be reused, in
+/// milliseconds since the Unix epoch.
 pub const ID_TAKEN_UNTIL_MS_KEY: &str = "id_taken_until_ms";
 
 /// The error metadata key for the reason that a session was revoked.
 pub const REVOKE_REASON_KEY: &str = "revoke_reason";
 
-/// The value of [`REVOKE_REASON_KEY`] for a session that was revoked by a namespace logout.
+/// The value of [`REVOKE_REASON_KEY`] for a session that ended because all sessions of its namespace were
+/// logged out.
 pub const REVOKE_REASON_NAMESPACE: &str = "namespace";
 
 /// The error message for a request that uses a session ID that a rotation has replaced.
 pub(crate) const SESSION_ROTATED_MESSAGE: &str = "the session ID was replaced by a rotation";
 
-/// The error of a failed request: a reason, a message, metadata and a retry delay. It contains no session
-/// values or secrets, and no session ID unless `with_new_id` adds one.
+/// The error of a failed request: a reason, a message, metadata and a retry delay.
+///
+/// It never contains session values or secrets. It contains a session ID only if `with_new_id` added one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure {
     reason: Reason,
@@ -73,7 +77,8 @@ impl Failure {
         Self::new(Reason::InvalidField, message).with("field", field).with("allowed", allowed)
     }
 
-    /// Returns whether the request was rejected outright, which guarantees that it had no effect.
+    /// Returns whether the failure guarantees that the request had no effect. That is true if the request was
+    /// rejected, but not if it timed out, for example.
     #[must_use]
     pub fn changed_nothing(&self) -> bool {
         use Code::{Aborted, AlreadyExists, FailedPrecondition, InvalidArgument, NotFound};
@@ -83,8 +88,10 @@ impl Failure {
         )
     }
 
-    /// Adds the new session ID to a partial success (`CONSISTENCY_NOT_REACHED`), and returns other failures
-    /// unchanged. The write was applied, so the client needs the ID to use or revoke the session.
+    /// Adds the new session ID to a `CONSISTENCY_NOT_REACHED` failure, and returns other failures unchanged.
+    ///
+    /// That failure means that the write was applied but too few replicas confirmed it, so the client needs
+    /// the ID to use or revoke the session.
     #[must_use]
     pub fn with_new_id(self, session_id: &str) -> Self {
         if self.reason == Reason::ConsistencyNotReached { self.with("session_id", session_id) } else { self }
@@ -96,13 +103,15 @@ impl Failure {
         Self::new(Reason::SessionNotFound, "no live session has this ID; it is unknown or has expired")
     }
 
-    /// Creates the failure for a session ID that a rotation replaced at the time `at_ms`.
+    /// Creates the failure for a session ID that a rotation has replaced. `at_ms` is the time of the
+    /// rotation, in milliseconds since the Unix epoch.
     #[must_use]
     pub fn rotated(at_ms: u64) -> Self {
         Self::new(Reason::SessionRotated, SESSION_ROTATED_MESSAGE).with("rotated_at_ms", at_ms)
     }
 
-    /// Creates the failure for a session of which this replica has only a part.
+    /// Creates the failure for a session that this replica has received only partially, and is still
+    /// fetching.
     #[must_use]
     pub fn incomplete() -> Self {
         let message = "this replica has only a part of the session and is fetching the rest";
@@ -127,7 +136,7 @@ impl Failure {
         to_grpc_status(self.into_error())
     }
 
-    /// Converts the failure to the error message that streams and batch responses use.
+    /// Converts the failure to the protobuf `Error` that streams and batch responses use.
     #[must_use]
     pub fn into_error(self) -> pb::Error {
         pb::Error {
@@ -153,7 +162,7 @@ impl From<pb::Error> for Failure {
     }
 }
 
-/// Converts a stream or batch error to the equivalent gRPC status.
+/// Converts the protobuf `Error` from a stream or batch response to the equivalent gRPC status.
 #[must_use]
 pub fn to_grpc_status(error: pb::Error) -> Status {
     let metadata: HashMap<String, String> = error.metadata.into_iter().collect();

@@ -7,8 +7,8 @@ const DEFAULT_RETRY_AFTER_MS: u32 = 50;
 
 macro_rules! reasons {
     ($($(#[$doc:meta])* $name:ident = $text:literal, $code:ident, $retry:expr;)*) => {
-        /// The machine-readable reason that a request failed. The meaning of a reason's wire name never
-        /// changes.
+        /// The machine-readable reason that a request failed. Clients may rely on each reason's name in
+        /// responses, because its meaning never changes.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
         pub enum Reason { $($(#[$doc])* $name,)* }
 
@@ -16,7 +16,7 @@ macro_rules! reasons {
             /// All reasons, in declaration order.
             pub const ALL: &[Self] = &[$(Self::$name,)*];
 
-            /// Returns the reason's wire name, such as `SESSION_NOT_FOUND`.
+            /// Returns the reason's name as it appears in responses, such as `SESSION_NOT_FOUND`.
             #[must_use]
             pub fn as_str(self) -> &'static str {
                 match self { $(Self::$name => $text,)* }
@@ -49,7 +49,8 @@ reasons! {
     UnknownDurability = "UNKNOWN_DURABILITY", InvalidArgument, 0;
     /// A read requested `CONSISTENCY_EACH_QUORUM`, which only writes support. Metadata: `field`, `allowed`.
     ConsistencyNotForReads = "CONSISTENCY_NOT_FOR_READS", InvalidArgument, 0;
-    /// The causal token is corrupt, or was not created by this version of Sojourn.
+    /// The causal token, which a client passes on to read its own writes, is corrupt or was not created by
+    /// this version of Sojourn.
     MalformedToken = "MALFORMED_TOKEN", InvalidArgument, 0;
     /// The change feed cursor is corrupt, or was not created by this version of Sojourn.
     MalformedCursor = "MALFORMED_CURSOR", InvalidArgument, 0;
@@ -61,8 +62,8 @@ reasons! {
     AdoptedIdRefused = "ADOPTED_ID_REFUSED", FailedPrecondition, 0;
     /// The session is unknown or has expired in every region.
     ///
-    /// Metadata: `unasked_regions`, if some regions were unreachable but the causal token proves that the
-    /// session is gone.
+    /// Metadata: `unasked_regions` lists any unreachable regions. It is present only if the request's causal
+    /// token proves that the session is gone even though they could not be asked.
     SessionNotFound = "SESSION_NOT_FOUND", NotFound, 0;
     /// The principal has reached the session limit in the namespace's policy. Metadata: `limit`, `actual`.
     TooManySessions = "TOO_MANY_SESSIONS", FailedPrecondition, 0;
@@ -75,8 +76,8 @@ reasons! {
     ///
     /// Metadata: `missing` (`login`, `level` or `age`), `level_min`, `level`, `age_ms`, `age_ms_max`.
     LoginNeeded = "LOGIN_NEEDED", FailedPrecondition, 0;
-    /// A conditional update failed, because an attribute on this replica does not match `expected_here`.
-    /// Nothing was changed. Metadata: `index`.
+    /// A conditional update failed, because an attribute on this replica does not have the value in the
+    /// request's `expected_here` field. Nothing was changed. Metadata: `index` (of the failed condition).
     NotAsExpected = "NOT_AS_EXPECTED", Aborted, 0;
     /// A rotation replaced the session ID, and the old ID is no longer accepted. Metadata: `rotated_at_ms`,
     /// `answered_at_ms`.
@@ -88,8 +89,9 @@ reasons! {
     SessionExists = "SESSION_EXISTS", AlreadyExists, 0;
     /// The idempotency key was already used for a different write to the same session.
     IdempotencyKeyReused = "IDEMPOTENCY_KEY_REUSED", InvalidArgument, 0;
-    /// This replica cannot yet tell whether the session is valid. Either the writes in the causal token did
-    /// not arrive before the deadline, or the session is unknown here and another replica may have it.
+    /// This replica cannot yet tell whether the session is valid. Either the earlier writes that the
+    /// request's causal token requires did not arrive before the deadline, or the session is unknown here and
+    /// another replica may have it.
     ///
     /// Metadata: `unasked_regions`, the names of any unreachable regions.
     NotYet = "NOT_YET", Unavailable, DEFAULT_RETRY_AFTER_MS;
@@ -101,7 +103,7 @@ reasons! {
     ConsistencyNotReached = "CONSISTENCY_NOT_REACHED", DeadlineExceeded, 0;
     /// Too few replicas responded to a read in time. Nothing was changed. Metadata: `reached`, `missing`.
     ReadConsistencyNotReached = "READ_CONSISTENCY_NOT_REACHED", Unavailable, DEFAULT_RETRY_AFTER_MS;
-    /// This node's revocation lag is higher than the read allows.
+    /// This node may be further behind on other regions' logouts than the read allows.
     ///
     /// Metadata: `staleness_ms` (a number or `unknown`), `staleness_ms_max`, `regions` (the lag for each
     /// region).
@@ -127,14 +129,15 @@ reasons! {
     BadCertificate = "BAD_CERTIFICATE", Unauthenticated, 0;
     /// The certificate belongs to a node that was removed from the cluster.
     NodeRemoved = "NODE_REMOVED", PermissionDenied, 0;
-    /// The client has no grant that permits this request. Metadata: `client`, `role`, `namespace`.
+    /// The access control rules do not give the client the role that this request needs. Metadata: `client`,
+    /// `role`, `namespace`.
     NotGranted = "NOT_GRANTED", PermissionDenied, 0;
     /// The client exceeded its rate limit on this node. Metadata: `limit` (requests per second).
     TooManyCalls = "TOO_MANY_CALLS", ResourceExhausted, DEFAULT_RETRY_AFTER_MS;
     /// The namespace has reached its quota on this node. Metadata: `limit`, `actual`.
     ///
-    /// The code is not `RESOURCE_EXHAUSTED`, because clients would then avoid this node for all other
-    /// requests too.
+    /// The status code is not `RESOURCE_EXHAUSTED`, because clients take that code to mean that the node is
+    /// overloaded, and would avoid it for all other requests too.
     NamespaceFull = "NAMESPACE_FULL", FailedPrecondition, 0;
     /// The request must be audited, but this node cannot write its audit log.
     AuditFailed = "AUDIT_FAILED", Unavailable, 500;
@@ -145,7 +148,8 @@ reasons! {
     UnknownNode = "UNKNOWN_NODE", FailedPrecondition, 0;
     /// The requested change to a node violates the cluster's membership rules.
     NodeChangeRefused = "NODE_CHANGE_REFUSED", FailedPrecondition, 0;
-    /// The change would remove the last replica of some partitions. Metadata: `partitions` (their number).
+    /// The membership change would remove the last replica of some partitions. Metadata: `partitions` (how
+    /// many).
     LastReplica = "LAST_REPLICA", FailedPrecondition, 0;
     /// The request is internal to the cluster, and requires a node certificate.
     NodeCertificateRequired = "NODE_CERTIFICATE_REQUIRED", PermissionDenied, 0;

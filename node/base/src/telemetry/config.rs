@@ -51,7 +51,7 @@ impl Default for TelemetryConfig {
 }
 
 impl TelemetryConfig {
-    /// Checks the telemetry settings, and names the first invalid one.
+    /// Checks the telemetry settings. The error names the first invalid setting.
     pub fn validate(&self) -> Result<(), ConfigError> {
         ConfigError::check_range("telemetry.trace_ratio", self.trace_ratio, 0.0, 1.0)
     }

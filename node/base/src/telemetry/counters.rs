@@ -58,12 +58,12 @@ impl Counters {
         self.add_writes(1);
     }
 
-    /// Adds `count` writes to the write counter.
+    /// Adds `count` to the number of writes served.
     pub fn add_writes(&self, count: u64) {
         self.writes.fetch_add(count, Ordering::Relaxed);
     }
 
-    /// Counts a replay, which is a request with a session ID that a rotation has invalidated.
+    /// Counts a request that used a session ID that a rotation had invalidated (a replay).
     pub fn add_replay(&self) {
         self.replays.fetch_add(1, Ordering::Relaxed);
     }
@@ -74,13 +74,14 @@ impl Counters {
         self.replays.load(Ordering::Relaxed)
     }
 
-    /// Returns the counters of the Redis front end.
+    /// Returns the counters of the port that serves Redis clients.
     #[must_use]
     pub fn redis(&self) -> &RedisCounters {
         &self.redis
     }
 
-    /// Returns the total number of stale Redis writes that were discarded because their session had ended.
+    /// Returns the number of Redis writes that were acknowledged but not stored, because they would have
+    /// resurrected a deleted session.
     #[must_use]
     pub fn discarded_stale_writes(&self) -> u64 {
         DiscardRule::ALL.into_iter().map(|rule| self.redis.discarded(rule)).sum()

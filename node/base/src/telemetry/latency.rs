@@ -3,8 +3,8 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// The inclusive upper bounds of the latency buckets, in microseconds. They range from an in-memory read to a
-/// request that timed out.
+/// The inclusive upper bounds of the latency histogram's buckets, in microseconds. They cover everything from
+/// an in-memory read to a request that timed out.
 pub const BOUNDS_US: [u64; 15] = [
     50, 100, 250, 500, 1_000, 2_500, 5_000, 10_000, 25_000, 50_000, 100_000, 250_000, 500_000, 1_000_000,
     5_000_000,
@@ -56,7 +56,7 @@ struct Histogram {
 pub struct HistogramSnapshot {
     /// The method's name, such as `get`.
     pub method: &'static str,
-    /// Whether this histogram counts successful requests or failed requests.
+    /// `true` if this histogram counts successful requests, and `false` if it counts failed requests.
     pub succeeded: bool,
     /// The number of requests in each bucket. The counts are not cumulative.
     pub counts: [u64; BOUNDS_US.len() + 1],
@@ -64,7 +64,8 @@ pub struct HistogramSnapshot {
     pub sum_us: u64,
 }
 
-/// A node's request latency histograms, one for each method and outcome.
+/// A node's request latency histograms. Each method has one for successful requests and one for failed
+/// requests.
 #[derive(Debug, Default)]
 pub struct LatencyHistograms {
     /// Two histograms for each method: index 0 for failed requests, and index 1 for successful requests.

@@ -26,10 +26,11 @@ pub struct Logs {
 }
 
 impl Logs {
-    /// Starts logging to standard error, and exporting traces if a collector is configured. Has no effect on
-    /// logging if a global subscriber is already installed.
+    /// Starts logging to standard error. If a collector is configured, also starts exporting traces. Has no
+    /// effect on logging if a global subscriber is already installed.
     ///
-    /// `node` is the instance name that traces carry. Call this function on the node's tokio runtime.
+    /// `node` is the node's name, which traces report as their service instance. Call this function on the
+    /// node's tokio runtime.
     ///
     /// # Errors
     /// Returns a message that names the invalid setting.
@@ -98,8 +99,10 @@ impl Logs {
         &self.events
     }
 
-    /// Flushes pending spans and shuts down the trace exporter. This blocks, so call it outside the tokio
-    /// runtime, but while the runtime is still running.
+    /// Flushes pending spans and shuts down the trace exporter.
+    ///
+    /// This call blocks, so make it from a thread outside the tokio runtime. The runtime must still be
+    /// running, because it sends the spans.
     pub fn finish(&self) {
         if let Some(Err(error)) = self.tracer_provider.as_ref().map(SdkTracerProvider::shutdown) {
             crate::warn!(%error, "cannot flush the remaining traces");

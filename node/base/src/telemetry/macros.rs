@@ -4,8 +4,8 @@
 //! `sojourn_node` crate. The macros of `tracing` would use the path in the crate that defines the code instead, so
 //! the server crates log through [`info!`](crate::info) and its siblings. The target is computed at compile time.
 
-/// The public path of each crate that is a single module of `sojourn_node`. The modules of all other crates appear
-/// directly under `sojourn_node`.
+/// The log target prefix for each crate that `sojourn_node` re-exports as one module. All other crates use
+/// the prefix `sojourn_node`.
 const CRATE_PATHS: [(&str, &str); 5] = [
     ("sojourn_config", "sojourn_node::config"),
     ("sojourn_grpc", "sojourn_node::api"),
@@ -14,7 +14,8 @@ const CRATE_PATHS: [(&str, &str); 5] = [
     ("sojourn_replication", "sojourn_node::replication"),
 ];
 
-/// A log target in a fixed buffer, because constants cannot allocate.
+/// The target of a log message, such as `sojourn_node::replication`. It is stored in a fixed buffer, because
+/// it is computed at compile time and cannot allocate.
 #[doc(hidden)]
 pub struct LogTarget {
     bytes: [u8; 96],
@@ -22,7 +23,8 @@ pub struct LogTarget {
 }
 
 impl LogTarget {
-    /// Replaces the crate name in `module_path` with its public path. A path that does not fit fails to compile.
+    /// Builds the log target for `module_path` by replacing its crate name with the crate's path in
+    /// `sojourn_node`. Compilation fails if the result does not fit the buffer.
     #[must_use]
     pub const fn new(module_path: &str) -> Self {
         let path = module_path.as_bytes();
@@ -68,31 +70,36 @@ macro_rules! log_event {
     }};
 }
 
-/// Logs like [`tracing::trace!`], under the calling module's path in `sojourn_node`.
+/// Logs like [`tracing::trace!`], but the log target is the path at which `sojourn_node` re-exports the
+/// calling module.
 #[macro_export]
 macro_rules! trace {
     ($($arguments:tt)*) => { $crate::log_event!(trace, $($arguments)*) };
 }
 
-/// Logs like [`tracing::debug!`], under the calling module's path in `sojourn_node`.
+/// Logs like [`tracing::debug!`], but the log target is the path at which `sojourn_node` re-exports the
+/// calling module.
 #[macro_export]
 macro_rules! debug {
     ($($arguments:tt)*) => { $crate::log_event!(debug, $($arguments)*) };
 }
 
-/// Logs like [`tracing::info!`], under the calling module's path in `sojourn_node`.
+/// Logs like [`tracing::info!`], but the log target is the path at which `sojourn_node` re-exports the
+/// calling module.
 #[macro_export]
 macro_rules! info {
     ($($arguments:tt)*) => { $crate::log_event!(info, $($arguments)*) };
 }
 
-/// Logs like [`tracing::warn!`], under the calling module's path in `sojourn_node`.
+/// Logs like [`tracing::warn!`], but the log target is the path at which `sojourn_node` re-exports the
+/// calling module.
 #[macro_export]
 macro_rules! warn {
     ($($arguments:tt)*) => { $crate::log_event!(warn, $($arguments)*) };
 }
 
-/// Logs like [`tracing::error!`], under the calling module's path in `sojourn_node`.
+/// Logs like [`tracing::error!`], but the log target is the path at which `sojourn_node` re-exports the
+/// calling module.
 #[macro_export]
 macro_rules! error {
     ($($arguments:tt)*) => { $crate::log_event!(error, $($arguments)*) };

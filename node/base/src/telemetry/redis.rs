@@ -5,23 +5,25 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 
-/// The reason that a Redis write was acknowledged but not stored.
+/// The reason that a Redis write was acknowledged but not stored. In each case, storing it would have
+/// resurrected a deleted session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DiscardRule {
-    /// The key was deleted, and its logout rule is `never` because its session library never reuses an ID.
+    /// The key was deleted and may never be written again (logout rule `never`), because its session library
+    /// never reuses an ID.
     Never,
-    /// The connection had read the key, and another client has since deleted that generation of the key.
+    /// The connection had read the key, and another client has deleted it since (logout rule
+    /// `if_seen_absent`).
     IfSeenAbsent,
-    /// A delete from another region arrived while a transaction that spans several owner nodes was being
-    /// committed.
+    /// A delete from another region arrived while a transaction on keys of several nodes was being committed.
     Superseded,
 }
 
 impl DiscardRule {
-    /// All discard rules, in declaration order.
+    /// All reasons for discarding a write, in declaration order.
     pub const ALL: [Self; 3] = [Self::Never, Self::IfSeenAbsent, Self::Superseded];
 
-    /// Returns the rule's label in metrics and logs.
+    /// Returns the reason's label in metrics and logs.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -70,7 +72,8 @@ pub struct CommandTally<'a> {
 }
 
 impl CommandTally<'_> {
-    /// Counts one execution of the command at `index`, and whether it failed.
+    /// Counts one execution of a command, and whether it failed. `index` is the command's position in the
+    /// list that was passed to `RedisCounters::register_commands`.
     #[inline]
     pub fn add(&mut self, index: usize, has_failed: bool) {
         if index != self.command_index {
@@ -97,7 +100,7 @@ impl Drop for CommandTally<'_> {
     }
 }
 
-/// The command, connection and discarded write counts of the Redis front end since startup.
+/// The counts of commands, connections and discarded writes on the Redis port since startup.
 #[derive(Debug, Default)]
 pub struct RedisCounters {
     discarded: [AtomicU64; DiscardRule::ALL.len()],
@@ -107,12 +110,12 @@ pub struct RedisCounters {
 }
 
 impl RedisCounters {
-    /// Counts one write that `rule` discarded.
+    /// Counts one write that was discarded for the given reason.
     pub fn add_discarded(&self, rule: DiscardRule) {
         self.discarded[rule as usize].fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Returns the number of writes that `rule` has discarded.
+    /// Returns the number of writes that were discarded for the given reason.
     #[must_use]
     pub fn discarded(&self, rule: DiscardRule) -> u64 {
         self.discarded[rule as usize].load(Ordering::Relaxed)
@@ -125,7 +128,8 @@ impl RedisCounters {
         self.commands.get_or_init(|| names.map(counter).collect());
     }
 
-    /// Starts a batch of command counts. All of its counts are visible once the returned tally is dropped.
+    /// Starts a batch of updates to the command counters. All updates are visible once the returned batch is
+    /// dropped.
     #[inline]
     pub fn tally(&self) -> CommandTally<'_> {
         CommandTally {
@@ -135,7 +139,7 @@ impl RedisCounters {
         }
     }
 
-    /// Returns the counts of all commands that were called at least once.
+    /// Returns the call and error counts of each command that was called at least once.
     pub fn commands(&self) -> impl Iterator<Item = CommandCount> {
         let count = |counter: &CommandCounter| CommandCount {
             name: counter.name,
@@ -170,13 +174,14 @@ impl RedisCounters {
         *self.connections.lock()
     }
 
-    /// Replaces the reported key families that have no logout protection.
+    /// Replaces the list of key prefixes that look like sessions, but have no logout rule to keep a stale
+    /// write from recreating a deleted key.
     pub fn set_unprotected_families(&self, families: Vec<(String, u64)>) {
         *self.unprotected_families.lock() = families;
     }
 
-    /// Returns the key prefixes that have many session-like keys but no logout rule, each with the number of
-    /// keys created.
+    /// Returns the key prefixes that look like sessions, but have no logout rule to keep a stale write from
+    /// recreating a deleted key. Each comes with the number of keys created under it.
     #[must_use]
     pub fn unprotected_families(&self) -> Vec<(String, u64)> {
         self.unprotected_families.lock().clone()

@@ -4,11 +4,11 @@ use std::path::Path;
 
 use sysinfo::System;
 
-/// The memory that a node needs in addition to its record cache: for the log, queues, connections and the
-/// binary.
+/// The memory that a node needs besides its cache of session records, in bytes. It covers the replication
+/// log, queues, connections and the binary.
 const OVERHEAD_BYTES: u64 = 256 << 20;
 
-/// The minimum size of an automatically sized record cache.
+/// The minimum size of the session record cache when it is sized automatically, in bytes.
 const RECORD_CACHE_BYTES_MIN: u64 = 64 << 20;
 
 /// Returns the default size of the record cache: half of the machine's or container's memory, after
@@ -47,10 +47,10 @@ fn cgroup_memory_limit(cgroups: &str, mount: &Path) -> Option<u64> {
     cgroups.lines().filter_map(limit_of).min()
 }
 
-/// Returns the size of the record cache for a process that should use about `process_bytes` in total.
+/// Returns the size of the session record cache for a process that should use about `process_bytes` in total.
 ///
-/// The remainder is for the log, the database, stored results for retries, and fragmentation, which grows
-/// with the cache.
+/// The remainder is for the replication log, the database, the responses that are kept to recognize retries,
+/// and heap fragmentation, which grows with the cache.
 pub fn record_cache_bytes_for_budget(process_bytes: usize) -> usize {
     process_bytes - (process_bytes / 2).min((128 << 20) + process_bytes / 4)
 }

@@ -32,7 +32,8 @@ pub(super) const SPAN_TARGET: &str = "sojourn_trace";
 /// The name of the W3C header that carries the trace context.
 const TRACEPARENT_HEADER: &str = "traceparent";
 
-/// The length of a version 00 `traceparent` value. Longer values are invalid.
+/// The maximum length of a W3C `traceparent` header value, in bytes. It is the length that version 00 of the
+/// format defines.
 const TRACEPARENT_BYTES_MAX: usize = 55;
 
 /// The value of a W3C `traceparent` header, which identifies the parent span of a remote operation.
@@ -113,8 +114,8 @@ pub fn current_traceparent() -> Option<TraceParent> {
     carrier.remove(TRACEPARENT_HEADER).map(Arc::from)
 }
 
-/// Accepts a `traceparent` value from a peer. Returns `None` if the value is empty or too long; its syntax is
-/// not checked.
+/// Converts a `traceparent` header value that a peer sent. Returns `None` if the value is empty or too long.
+/// Its syntax is not checked.
 #[must_use]
 pub fn accept_traceparent(traceparent: &str) -> Option<TraceParent> {
     (!traceparent.is_empty() && traceparent.len() <= TRACEPARENT_BYTES_MAX).then(|| traceparent.into())

@@ -13,8 +13,8 @@ use crate::status::Failure;
 /// The admission policy for authenticated callers: which methods they may call, and which limits apply to
 /// their connections.
 pub trait Admission: Send + Sync + 'static {
-    /// Returns whether `caller` is a node that was removed from the cluster. Such a node can reach only the
-    /// internal services, which report the removal to it.
+    /// Returns whether `caller` is a node that was removed from the cluster. Such a node may call only the
+    /// replication and membership services, which tell it that it was removed.
     fn is_removed(&self, caller: &PeerIdentity) -> bool;
 
     /// Checks whether `caller` may call the gRPC method at `path`.
@@ -33,15 +33,15 @@ pub trait Admission: Send + Sync + 'static {
         None
     }
 
-    /// Opens the account that tracks a new connection's buffer memory. Returns `None` if the caller's buffers
-    /// are not limited.
+    /// Starts tracking the buffer memory of a new connection from `caller`. Returns `None` if the caller's
+    /// buffers are not limited.
     fn open_buffer_account(&self, caller: &PeerIdentity) -> Option<BufferAccount> {
         let _ = caller;
         None
     }
 
-    /// Returns a future that completes when a node is removed, or when a client loses its last grant. The
-    /// transport then closes the caller's connections.
+    /// Returns a future that completes when `caller` loses access: a node is removed from the cluster, or a
+    /// client loses all of its permissions. The transport then closes the caller's connections.
     fn removed(&self, caller: &PeerIdentity) -> BoxFuture<'static, ()>;
 }
 
@@ -59,7 +59,7 @@ impl Admission for AdmitAll {
     }
 }
 
-/// A cluster membership, reduced to what the transport needs to know about it.
+/// A view of the cluster's membership that tells the transport which nodes were removed.
 pub trait RemovedNodes: Send + Sync + 'static {
     /// Returns whether `caller` is a node that was removed from the cluster.
     fn is_removed(&self, caller: &PeerIdentity) -> bool;

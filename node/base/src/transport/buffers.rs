@@ -10,7 +10,8 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
-/// The memory budget that all client connections of a node share. One connection may use at most half of it.
+/// The memory budget for request and response buffers that all client connections of a node share. One
+/// connection may use at most half of it.
 pub struct ClientBuffers {
     bytes_max: usize,
     next_id: AtomicU64,
@@ -19,8 +20,8 @@ pub struct ClientBuffers {
 
 #[derive(Default)]
 struct UsageLedger {
-    /// The metered bytes and the eviction token of each account, by account ID. Contains only accounts that
-    /// exceed their unmetered allowance.
+    /// For each connection that uses more than its free allowance: the excess in bytes, and the token that
+    /// closes the connection. The key is the connection's account ID.
     accounts: BTreeMap<u64, (usize, CancellationToken)>,
     total_bytes: usize,
     eviction_count: u64,
@@ -38,7 +39,7 @@ struct AccountState {
     evicted: CancellationToken,
 }
 
-/// A guard that counts a buffer's size against a connection's account until it is dropped.
+/// A guard that counts a buffer's size toward its connection's memory usage until the guard is dropped.
 pub struct BufferCharge {
     account: BufferAccount,
     bytes: usize,
@@ -50,8 +51,10 @@ impl ClientBuffers {
         Arc::new(Self { bytes_max, next_id: AtomicU64::new(0), ledger: Mutex::default() })
     }
 
-    /// Opens an account for a new connection. While the account uses at most `unmetered_bytes`, it takes no
-    /// shared lock and is never evicted.
+    /// Starts tracking the buffer memory of a new connection.
+    ///
+    /// The first `unmetered_bytes` do not count toward the budget. A connection that stays within them takes
+    /// no shared lock, and is never closed to free memory.
     pub fn open_account(self: &Arc<Self>, unmetered_bytes: usize) -> BufferAccount {
         BufferAccount(Arc::new(AccountState {
             id: self.next_id.fetch_add(1, Ordering::Relaxed),
@@ -62,7 +65,8 @@ impl ClientBuffers {
         }))
     }
 
-    /// Records an account's current usage in the ledger, and evicts connections until the limits are met.
+    /// Records a connection's current memory usage. While a limit is exceeded, closes the connection that
+    /// uses the most memory.
     fn update_usage(&self, balance: &AccountState) {
         let mut ledger = self.ledger.lock();
         ledger.remove(balance.id);
@@ -107,26 +111,27 @@ impl UsageLedger {
 }
 
 impl BufferAccount {
-    /// Charges `bytes` to this account until the returned value is dropped.
+    /// Counts `bytes` toward this connection's memory usage until the returned guard is dropped.
     pub fn charge(&self, bytes: usize) -> BufferCharge {
         let mut charge = BufferCharge { account: self.clone(), bytes: 0 };
         charge.resize(bytes);
         charge
     }
 
-    /// Returns the token that is canceled when this account is evicted. The connection must then close.
+    /// Returns the token that is canceled when this connection must close because it uses too much buffer
+    /// memory.
     pub fn eviction_token(&self) -> &CancellationToken {
         &self.0.evicted
     }
 }
 
 impl BufferCharge {
-    /// Returns the number of bytes that are currently charged.
+    /// Returns the number of bytes that this guard counts toward its connection's memory usage.
     pub fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// Changes the charge to `bytes`.
+    /// Changes the amount that this guard counts toward its connection's memory usage to `bytes`.
     pub fn resize(&mut self, bytes: usize) {
         // If the buffer shrinks, the difference wraps around, and the wrapping addition below subtracts it.
         let difference = bytes.wrapping_sub(std::mem::replace(&mut self.bytes, bytes));

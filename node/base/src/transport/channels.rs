@@ -29,7 +29,8 @@ pub enum PeerExpectation {
         /// The expected region.
         region: String,
     },
-    /// Any node of this cluster. Used when joining through a seed.
+    /// Any node of this cluster. A joining node uses this for its seed addresses, because it does not know
+    /// which nodes they belong to.
     AnyNode,
 }
 
@@ -43,18 +44,19 @@ pub trait PeerChannels: Send + Sync + 'static {
     /// Existing users keep the old connection until it breaks.
     fn forget(&self, address: &str, expect: &PeerExpectation);
 
-    /// Returns the DNS cache: the last address reached for each `host:port` that has a host name. The node
-    /// saves it across restarts.
+    /// Returns the DNS cache, which maps each `host:port` to the last IP address and port at which that peer
+    /// was reached. The node saves the cache across restarts.
     fn resolved(&self) -> BTreeMap<String, String> {
         BTreeMap::new()
     }
 
-    /// Restores the DNS cache that [`Self::resolved`] returned before a restart. Its addresses are used while
-    /// names cannot be resolved.
+    /// Restores the DNS cache that [`Self::resolved`] returned before a restart. The cached addresses are
+    /// used only while DNS resolution fails.
     fn recall(&self, _resolved: &BTreeMap<String, String>) {}
 }
 
-/// Addresses to dial instead of the advertised ones: a `host:port` by region and then by node name.
+/// Addresses to dial instead of the addresses that nodes advertise. Maps a region, and then a node name, to a
+/// `host:port`.
 pub type PeerRoutes = BTreeMap<String, BTreeMap<String, String>>;
 
 /// The `PeerChannels` implementation that connects with mutual TLS over the `Network` trait.
@@ -87,7 +89,8 @@ impl TlsChannels {
         Self { dialer, routes, cached_channels: Mutex::default() }
     }
 
-    /// Returns the configured route to the expected node, or `address` if there is none.
+    /// Returns the address to dial for the expected node: the configured override if there is one, and
+    /// otherwise `address`.
     fn dial_address<'a>(&'a self, address: &'a str, expect: &PeerExpectation) -> &'a str {
         match expect {
             PeerExpectation::Node { name, region } => {

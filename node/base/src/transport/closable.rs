@@ -12,7 +12,8 @@ pub(super) struct ClosableStream<S, T = ()> {
     stream: S,
     /// The future that closes the stream. `None` once it has completed.
     close_signal: Option<BoxFuture<'static, ()>>,
-    /// A value that is kept alive for as long as the connection, such as a connection permit.
+    /// A value that is dropped together with the stream, such as the permit that counts the connection toward
+    /// a limit.
     pub(super) attachment: T,
 }
 
@@ -26,10 +27,12 @@ impl<S, T> ClosableStream<S, T> {
         if self.close_signal.is_some() { Ok(()) } else { Err(io::ErrorKind::ConnectionAborted.into()) }
     }
 
-    /// Checks the close signal if a write is blocked, and otherwise returns `written` unchanged.
+    /// Returns the write result `written`, unless the write is blocked and the stream was told to close,
+    /// which returns an error.
     ///
-    /// Writes that make progress need no check, because HTTP/2 always has a read pending, which checks the
-    /// signal. The exception is when a peer stops reading and so blocks the writes.
+    /// A write that makes progress needs no check, because HTTP/2 always has a read pending, and reads check
+    /// the close signal. A blocked write does, because a peer that stops reading could otherwise keep the
+    /// connection open.
     fn check_open_if_blocked<R>(
         &mut self,
         cx: &mut Context<'_>,

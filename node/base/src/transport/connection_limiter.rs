@@ -12,8 +12,8 @@ use super::limits::TransportLimits;
 use crate::env::Clock;
 use crate::security::{IdentityError, PeerIdentity};
 
-/// The size of the connection pool for nodes and operators. It allows several connections from each node of
-/// the largest supported cluster.
+/// The number of connections that are reserved for other nodes and operators, so that clients cannot lock
+/// them out. It allows several connections from each node of the largest supported cluster.
 const RESERVED_CONNECTIONS_MAX: usize = 4_096;
 
 /// Minimum interval between log messages about rejected connections.
@@ -67,8 +67,8 @@ impl ConnectionLimiter {
         }
     }
 
-    /// Acquires a permit for a new connection. Returns `None` if the caller's pool is exhausted, or if the
-    /// caller already has `caller_limit` connections.
+    /// Acquires a permit for a new connection. Returns `None` if the node's connection limit for this kind of
+    /// caller is reached, or if the caller already has `caller_limit` connections.
     pub(super) fn try_acquire(
         &self,
         identity: &Result<PeerIdentity, Arc<IdentityError>>,

@@ -14,11 +14,12 @@ use crate::env::{Connection, Environment};
 
 /// Timeout for resolving a host name.
 const DNS_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long to use the cached address without resolving the name again after a DNS failure. Each attempt may
-/// block a system thread for half a minute.
+/// How long after a DNS failure the cached address is used without another DNS query. Queries are spaced out
+/// because a failing one may block a system thread for half a minute.
 const DNS_RETRY_DELAY: Duration = Duration::from_secs(5);
 
-/// Caches the last verified IP address and port for each `host:port` that has a host name.
+/// A fallback for DNS failures. For each `host:port`, it stores the last IP address and port at which the
+/// expected node was reached.
 #[derive(Default)]
 pub(super) struct DnsCache {
     entries: Mutex<BTreeMap<String, DnsCacheEntry>>,
@@ -52,7 +53,8 @@ impl DnsCache {
         Err(last_error)
     }
 
-    /// Caches `resolved_address` for `address`, after the expected node has been verified there.
+    /// Caches `resolved_address` for `address`. Call this only after the TLS handshake has proved that the
+    /// expected node is at that address.
     pub(super) fn record_verified(&self, address: &str, resolved_address: String) {
         if !is_ip_address(address) {
             self.upsert_entry(address, resolved_address, Duration::ZERO);

@@ -20,8 +20,13 @@ use crate::status::{Failure, Reason};
 /// The path prefixes of the internal services, which only nodes may call.
 const NODE_ONLY_PATH_PREFIXES: [&str; 2] = ["/sojourn.replication.", "/sojourn.membership."];
 
-/// A layer that rejects callers without a valid identity, clients that call internal services, and removed
-/// nodes that call public services. The internal services reject removed nodes themselves, each with its own
+/// A tower layer that rejects unauthorized gRPC requests:
+///
+/// - all requests from callers without a valid identity,
+/// - requests from clients to the internal replication and membership services,
+/// - requests from removed nodes to the public services.
+///
+/// Removed nodes may still reach the internal services, because each of those rejects them with its own
 /// response.
 #[derive(Clone)]
 pub(super) struct AuthorizationLayer {
@@ -29,8 +34,8 @@ pub(super) struct AuthorizationLayer {
     pub(super) spawn: Arc<dyn Spawn>,
 }
 
-/// The service that [`AuthorizationLayer`] creates. It authorizes each request, and meters the buffers of
-/// client requests.
+/// The service that [`AuthorizationLayer`] creates. It authorizes each request, and counts the memory of
+/// client requests toward their connection's buffer limit.
 #[derive(Clone)]
 pub(super) struct AuthorizationService<S> {
     inner: S,

@@ -32,7 +32,8 @@ pub struct PeerConnection {
     pub(super) buffer_account: Option<BufferAccount>,
 }
 
-/// An accepted TLS connection. It closes when its peer is revoked or removed, or exceeds the buffer limit.
+/// An accepted TLS connection. It closes when the peer's certificate is revoked, the peer loses access, or
+/// the connection uses too much buffer memory.
 pub(super) type AcceptedConnection =
     ClosableStream<TlsStream<Box<dyn Connection>>, (PeerConnection, ConnectionPermit)>;
 impl Connected for AcceptedConnection {

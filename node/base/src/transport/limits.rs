@@ -8,13 +8,13 @@ use crate::config_error::ConfigError;
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct TransportLimits {
-    /// Maximum number of concurrent client connections. Further connections are closed. Nodes and operators
-    /// use a separate, reserved pool.
+    /// Maximum number of concurrent client connections. Further connections are closed. Connections from
+    /// other nodes and from `operators` do not count toward this limit.
     pub connections_max: usize,
     /// Maximum memory for the requests and responses of all gRPC and Redis clients, in bytes. One connection
-    /// may use half of it.
+    /// may use at most half of it.
     pub client_buffer_bytes_max: usize,
-    /// The certificate names of the clients that use the reserved connection pool, so that `connections_max`
+    /// The certificate names of the clients that are exempt from `connections_max`, so that other clients
     /// cannot lock them out.
     pub operators: Vec<String>,
     /// Timeout for a TLS handshake, in milliseconds.
@@ -31,8 +31,8 @@ pub struct TransportLimits {
     pub stream_window_bytes: u32,
     /// The HTTP/2 flow-control window of one connection, in bytes.
     pub connection_window_bytes: u32,
-    /// Maximum number of streams per connection that the caller has reset before the node could accept them.
-    /// Protects against HTTP/2 rapid reset attacks.
+    /// Maximum number of streams on one connection that the caller has reset but the node has not yet
+    /// accepted. This limit protects against HTTP/2 rapid reset attacks.
     pub pending_resets_max: usize,
     /// Interval between keepalive pings, in milliseconds.
     pub keepalive_interval_ms: u64,

@@ -19,14 +19,14 @@ use super::buffers::{BufferAccount, BufferCharge};
 
 /// The size of a gRPC message prefix: one flag byte and a 4-byte length.
 const MESSAGE_PREFIX_BYTES: usize = 5;
-/// The minimum size at which response data is charged, in bytes. Smaller data is not worth the extra
-/// allocation.
+/// The smallest response frame that counts toward a connection's buffer limit, in bytes. Tracking a frame
+/// costs an allocation, which is not worth it for smaller frames.
 const CHARGED_BYTES_MIN: usize = 4 << 10;
 
 type NextFrame = Option<Result<Frame<Bytes>, Status>>;
 
-/// Meters the buffer memory of one gRPC stream. Handlers can get it from the extensions of a client's
-/// request.
+/// Counts the buffer memory of one gRPC stream toward its connection's limit. Handlers can get the meter from
+/// the extensions of a client's request.
 pub struct StreamMeter {
     account: BufferAccount,
     request_usage: Mutex<RequestUsage>,
@@ -34,13 +34,14 @@ pub struct StreamMeter {
 
 struct RequestUsage {
     largest_message_charge: BufferCharge,
-    /// The size of the most recently completed message, in bytes. If one data frame completed several
-    /// messages, this is the largest of them.
+    /// The size of the most recent fully received request message, in bytes. If one data frame completed
+    /// several messages, this is the size of the largest.
     latest_message_bytes: usize,
 }
 
 impl StreamMeter {
-    /// Creates a meter, wraps the body of `request` to feed it, and stores it in the request's extensions.
+    /// Creates a meter for `request`, and stores it in the request's extensions. Wraps the request body so
+    /// that it reports its message sizes to the meter.
     pub(super) fn attach(account: BufferAccount, request: &mut Request<Body>) -> Arc<Self> {
         let request_usage =
             Mutex::new(RequestUsage { largest_message_charge: account.charge(0), latest_message_bytes: 0 });
@@ -55,8 +56,8 @@ impl StreamMeter {
         meter
     }
 
-    /// Charges the size of the most recently decoded message. Keep the charge for as long as waiting requests
-    /// reference parts of that message.
+    /// Counts the most recently decoded message toward the connection's memory usage until the returned guard
+    /// is dropped. Keep the guard for as long as queued requests reference that message's buffer.
     pub fn retain_latest_message(&self) -> BufferCharge {
         self.account.charge(self.request_usage.lock().latest_message_bytes)
     }
@@ -85,7 +86,7 @@ impl StreamMeter {
 /// or I/O.
 #[derive(Default)]
 struct MessageBoundaryTracker {
-    /// The number of bytes received of the current message, including its prefix.
+    /// How many bytes of the current message have arrived, including its prefix.
     received_bytes: usize,
     /// The length of the current message without its prefix, in bytes. Valid only once the whole prefix has
     /// arrived.
@@ -162,7 +163,8 @@ struct MeteredResponseBody {
     largest_frame_charge: Option<Arc<BufferCharge>>,
 }
 
-/// Response data that stays charged while HTTP/2 buffers it, which may be after the body has ended.
+/// Response data that counts toward its connection's memory usage for as long as HTTP/2 buffers it, even
+/// after the response body has ended.
 struct ChargedData {
     data: Bytes,
     _charge: Arc<BufferCharge>,

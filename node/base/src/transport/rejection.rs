@@ -9,15 +9,19 @@ use tonic::codegen::http::Response;
 use crate::env::Spawn;
 use crate::status::Failure;
 
-/// How long to keep draining the body of a rejected request. A streaming request may never end by itself.
+/// How long to keep reading and discarding the body of a rejected request. The limit is needed because a
+/// streaming request may never end by itself.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Returns the error response for `failure` immediately, and drains the request body in the background.
+/// Returns the error response for `failure` immediately, and reads and discards the request body in the
+/// background.
 ///
-/// Dropping the body would reset its stream. h2 remembers only 50 reset streams, and treats in-flight data
-/// for any other reset stream as an error of the caller. Too many errors close the connection, including its
-/// permitted requests. A stream stays open while it is drained, so the stream limit also bounds the number of
-/// drain tasks.
+/// Dropping the body would reset its HTTP/2 stream. The `h2` crate remembers only 50 reset streams, and
+/// counts late data for any other reset stream as a protocol error. Too many such errors close the whole
+/// connection, which would also fail its authorized requests.
+///
+/// A stream stays open while its body is read, so the limit on concurrent streams also bounds the number of
+/// background tasks.
 pub(super) fn reject_request(mut request: Body, failure: Failure, spawn: &dyn Spawn) -> Response<Body> {
     let drain = async move {
         let frames = async { while let Some(Ok(_)) = request.frame().await {} };

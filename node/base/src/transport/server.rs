@@ -18,17 +18,17 @@ use super::limits::TransportLimits;
 use crate::env::{Connection, Endpoints, Environment, Listener};
 use crate::security::NodeTls;
 
-/// The number of stream errors after which a connection is closed. h2 counts them over the connection's
-/// lifetime. The value is hyper's default, which tonic would otherwise disable.
+/// The number of HTTP/2 stream errors over a connection's lifetime after which the connection is closed. The
+/// value is hyper's default, which must be set explicitly because tonic disables the limit.
 const STREAM_ERRORS_MAX: usize = 1_024;
 
-/// The gRPC server failed and stopped serving.
+/// The error that is returned when the gRPC server fails and stops serving.
 #[derive(Debug, thiserror::Error)]
 #[error("the gRPC server failed: {0}")]
 pub struct TransportError(#[from] tonic::transport::Error);
 
-/// A listener that several servers use in turn. Between two servers, new connections wait in the listen
-/// backlog.
+/// A listener that several servers use, one after another. While no server is running, new connections wait
+/// in the listen backlog.
 #[derive(Clone)]
 pub struct SharedListener(Arc<Mutex<Box<dyn Listener>>>);
 
@@ -53,8 +53,8 @@ impl Listener for SharedListener {
 
 /// Serves `routes` until `work` completes, and returns the result of `work`.
 ///
-/// In-flight requests may then finish in the background. After that, their connections are closed, because no
-/// [`Admission`] policy has checked them.
+/// In-flight requests may then finish in the background. Their connections are closed afterward instead of
+/// being reused, because they were accepted without the checks of an [`AdmissionPolicy`].
 pub async fn serve_while<T>(
     listener: &SharedListener,
     tls: NodeTls,

@@ -11,36 +11,40 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
-/// How long a new connection waits for a free slot before it evicts another. If many legitimate clients
-/// connect concurrently, some of them finish within this time.
+/// How long a new connection waits for a free slot before it closes the longest-idle connection. The wait
+/// lets some connections of a legitimate burst finish on their own.
 const EVICTION_DELAY: Duration = Duration::from_millis(2);
 
-/// A fixed number of connection slots, with least-recently-used eviction.
+/// A limit on the number of open connections. At the limit, a new connection closes the one that has been
+/// idle the longest.
 pub struct EvictingSlots {
     capacity: usize,
-    /// The eviction token of each occupied slot, keyed by the sequence number of its last activity. The first
-    /// entry has been idle the longest.
+    /// The token that closes each open connection, keyed by the sequence number of the connection's last
+    /// activity. The first entry has been idle the longest.
     holders: Mutex<BTreeMap<u64, CancellationToken>>,
     next_activity_seq: AtomicU64,
 }
 
-/// A guard that occupies one connection slot until it is dropped or evicted.
+/// A guard that counts one connection toward the limit, until the guard is dropped or the connection is
+/// evicted.
 pub struct ConnectionSlot {
     slots: Arc<EvictingSlots>,
-    /// The slot's key in `EvictingSlots::holders`. It changes only while that map is locked.
+    /// The slot's key in `LruConnectionSlots::eviction_tokens_by_activity`. It changes only while that map is
+    /// locked.
     last_activity_seq: AtomicU64,
-    /// Canceled when the slot is evicted. The holder must then close its connection.
+    /// A token that is canceled when a newer connection takes this slot. The slot's owner must then close its
+    /// connection.
     pub evicted: CancellationToken,
 }
 
 impl EvictingSlots {
-    /// Creates a table with room for `capacity` connections.
+    /// Creates `capacity` free connection slots.
     pub fn new(capacity: usize) -> Arc<Self> {
         Arc::new(Self { capacity, holders: Mutex::default(), next_activity_seq: AtomicU64::new(0) })
     }
 
-    /// Occupies a slot. If all slots are still taken after a short wait, evicts the least recently active
-    /// holder.
+    /// Acquires a slot for a new connection. If all slots are still taken after a short wait, evicts the
+    /// connection that has been idle the longest.
     pub async fn acquire(self: &Arc<Self>) -> ConnectionSlot {
         if self.holders.lock().len() >= self.capacity {
             tokio::time::sleep(EVICTION_DELAY).await;

@@ -6,12 +6,13 @@ use sojourn_proto::session::v1 as pb;
 use sojourn_replication::RegionCoverage;
 use sojourn_service::coordinator::{LiveSession, ReadResult, Receipt, RegionStaleness};
 
-/// Encodes a live session, and sets its `feed_key` to `key`.
+/// Encodes a valid session as protobuf. Sets its `feed_key`, which identifies the session in the change feed,
+/// to `key`.
 pub(crate) fn encode_session_with_key(live: LiveSession, key: &Key) -> pb::Session {
     pb::Session { feed_key: Bytes::copy_from_slice(&key.0), ..encode_session(live) }
 }
 
-/// Encodes a live session, leaving its `feed_key` empty.
+/// Encodes a valid session as protobuf, leaving empty the `feed_key` that identifies it in the change feed.
 pub(crate) fn encode_session(session: LiveSession) -> pb::Session {
     let attributes =
         session.attributes.into_iter().map(|(name, attribute_value)| (name, encode_value(attribute_value)));
@@ -76,8 +77,8 @@ pub(crate) fn encode_value(value: Value) -> pb::Value {
     pb::Value { kind: Some(kind) }
 }
 
-/// Converts a stored text value to a `String`. Text is validated when it is written, so any invalid UTF-8 is
-/// replaced instead of causing an error.
+/// Converts a stored text value to a `String`, replacing any invalid UTF-8. No error is needed, because text
+/// is validated when it is written.
 fn to_string_lossy(bytes: &Bytes) -> String {
     // Try the strict conversion first because it is faster: it checks a word at a time, and the lossy one
     // checks each byte.

@@ -22,8 +22,8 @@ pub(crate) enum DecodedRequest {
     Batch(BatchRead),
 }
 
-/// Returns a request's method and namespace. The namespace is moved out of the message, so that the permit
-/// can borrow it while the message is consumed.
+/// Returns a request's method and namespace. The namespace is moved out of the message, so that a `Permit`
+/// can borrow the namespace while decoding consumes the message.
 pub(crate) fn take_method_and_namespace(call: &mut Call) -> (Method, String) {
     let (method, namespace) = match call {
         Call::Get(request) => (method_for_read(request), &mut request.namespace),
@@ -86,8 +86,8 @@ pub(crate) fn decode_request(call: Call, source: RequestSource) -> DecodedReques
     DecodedRequest::Session(Request { source, session_id, operation })
 }
 
-/// Returns the method under which a read is authorized. A read that also touches the session is a write, so
-/// it needs the same grant as `Touch`.
+/// Returns the method under which a `Get` request is authorized. A read that extends the session's idle
+/// deadline counts as a write, so it needs the same grant as `Touch`.
 fn method_for_read(get: &pb::GetRequest) -> Method {
     if get.options.as_ref().is_some_and(|options| options.touch) { Method::Touch } else { Method::Get }
 }

@@ -72,8 +72,8 @@ impl Handler {
         Ok(pb::ReceiptResponse { receipt: Some(convert::encode_receipt(receipt)) })
     }
 
-    /// Returns the key of the session that a global logout should keep. Fails unless `id` belongs to a live
-    /// session of the principal.
+    /// Returns the key of the session that a logout of all the principal's sessions must leave valid. Fails
+    /// unless `id` is the ID of one of the principal's live sessions.
     async fn resolve_session_to_keep(
         &self,
         permit: &Permit<'_>,

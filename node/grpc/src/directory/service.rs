@@ -22,8 +22,8 @@ impl DirectoryServiceImpl {
     }
 }
 
-/// Implements `DirectoryService`. Every method obtains a permit, runs its handler, and filters the response
-/// by the caller's grants.
+/// Implements `DirectoryService`. Each generated method authorizes the request, runs its handler, and removes
+/// from the response the namespaces that the caller may not see.
 macro_rules! unary {
     ($($method:ident: $request:ident -> $response:ident by $handler:ident $(with $permit:ident)?;)*) => {
         #[tonic::async_trait]

@@ -13,17 +13,18 @@ use super::super::status::{Failure, Reason};
 use super::tag::RecordAuthenticator;
 use super::tombstone::build_tombstone;
 
-/// The target size of the record states in a chunk, in bytes. The last record may exceed it.
+/// The target size of the records in one export message, in bytes. The last record that is added may take the
+/// total above it.
 const CHUNK_BYTES: usize = 512 * 1024;
 
-/// The maximum number of records in a chunk.
+/// The maximum number of records in one export message.
 const CHUNK_RECORDS_MAX: usize = 1_024;
 
 /// The number of records that are read from the engine in one batch.
 const SCAN_BATCH_RECORDS: usize = 64;
 
-/// An export of one namespace from one partition. It reads records only when the client is ready for the next
-/// chunk.
+/// Exports one namespace's records from one partition. Records are read only when the client is ready for the
+/// next chunk.
 pub(super) struct PartitionExporter {
     handler: Arc<Handler>,
     authenticator: Arc<RecordAuthenticator>,
@@ -36,7 +37,8 @@ pub(super) struct PartitionExporter {
     _permit: OwnedSemaphorePermit,
 }
 
-/// Validates a partition number from a request. The global partition is allowed.
+/// Converts a partition number from a request to a `Partition`, and fails if it is out of range. The global
+/// partition, which stores principals and policies, is accepted too.
 pub(super) fn decode_partition(handler: &Handler, number: u32) -> Result<Partition, Failure> {
     let partition = u16::try_from(number).ok().filter(|_| number <= handler.coordinator.partition_count);
     let allowed =
@@ -44,8 +46,8 @@ pub(super) fn decode_partition(handler: &Handler, number: u32) -> Result<Partiti
     partition.map(Partition).ok_or_else(allowed)
 }
 
-/// Decodes the key after which a scan resumes. Returns `None` for an empty key, which starts from the
-/// beginning.
+/// Decodes the key after which a scan resumes. Returns `None` for empty bytes, which means that the scan
+/// starts at the beginning.
 pub(super) fn decode_resume_key(key: &[u8]) -> Result<Option<Key>, Failure> {
     if key.is_empty() {
         return Ok(None);

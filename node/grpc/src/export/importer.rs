@@ -12,7 +12,8 @@ use super::tag::RecordAuthenticator;
 /// The maximum number of records in one import request.
 const IMPORT_RECORDS_MAX: usize = 1_024;
 
-/// The lineages of the exporting and the importing cluster.
+/// The instance IDs of the exporting and the importing cluster. They are equal only if records are imported
+/// into the cluster that exported them.
 struct ImportLineages {
     source: [u8; 16],
     destination: [u8; 16],
@@ -95,8 +96,8 @@ impl Handler {
         Ok(())
     }
 
-    /// Counts a merged record in the import response. The record counts as ended if a global logout or a
-    /// namespace logout applies to it.
+    /// Counts an imported record in `response` as merged, unchanged, expired or ended. It counts as ended if
+    /// it is revoked, for example by a global logout or a namespace logout in this cluster.
     async fn count_merged_record(
         &self,
         key: Key,
@@ -120,10 +121,11 @@ impl Handler {
         Ok(())
     }
 
-    /// Verifies a record's tag and namespace, and decodes it. Returns `None` if the record is invalid.
+    /// Verifies a record's authentication tag and namespace, and decodes it. Returns `None` if the record is
+    /// invalid.
     ///
-    /// If the record comes from another cluster, its origins are remapped so that they cannot collide with
-    /// this cluster's.
+    /// If the record comes from another cluster, the node identities in its write IDs are remapped, so that
+    /// they cannot collide with those of this cluster.
     fn verify_and_decode_record(
         &self,
         authenticator: &RecordAuthenticator,

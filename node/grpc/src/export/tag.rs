@@ -7,8 +7,9 @@ const TAG_CONTEXT: &str = "sojourn 2026-11 export tag v1";
 const FINGERPRINT_CONTEXT: &str = "sojourn 2026-11 session secret fingerprint v1";
 const LINEAGE_CONTEXT: &str = "sojourn 2026-11 cluster lineage v1";
 
-/// Returns the cluster's lineage, an identifier that changes when the cluster is bootstrapped again, even
-/// with the same cluster ID. Returns `None` until the membership is known.
+/// Returns an ID for this instance of the cluster, which export messages call `lineage`. It changes when the
+/// cluster is bootstrapped again, even with the same cluster ID. Returns `None` until the membership is
+/// known.
 pub(super) fn cluster_lineage(membership: &Membership) -> Option<[u8; 16]> {
     // Replica 1 is the bootstrap node. Its store ID distinguishes one bootstrap from another.
     let bootstrap_node = membership.nodes.get(&ReplicaId(1))?;
@@ -20,7 +21,8 @@ pub(super) fn cluster_lineage(membership: &Membership) -> Option<[u8; 16]> {
 /// Computes the authentication tags of exported records, with a secret that is derived from the cluster key.
 pub(super) struct RecordAuthenticator {
     secret: [u8; 32],
-    /// Identifies the cluster key, so that an import can detect an export that was made with a different key.
+    /// A fingerprint of the cluster key, with which an import detects an export from a cluster that has a
+    /// different key.
     pub(super) fingerprint: [u8; 16],
 }
 
@@ -32,8 +34,8 @@ impl RecordAuthenticator {
         }
     }
 
-    /// Computes a record's authentication tag. A tag cannot be forged without the secret, so a client cannot
-    /// import states that contain made-up dots.
+    /// Computes a record's authentication tag. A tag cannot be forged without the cluster key, so a client
+    /// cannot import records with fabricated write IDs.
     pub(super) fn tag(&self, lineage: &[u8; 16], key: &Key, state: &[u8]) -> blake3::Hash {
         let mut hasher = blake3::Hasher::new_keyed(&self.secret);
         hasher.update(lineage).update(&key.0).update(state);

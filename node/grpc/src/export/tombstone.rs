@@ -6,8 +6,8 @@ use sojourn_model::session::hlc::from_wall_ms;
 use sojourn_model::session::{Revocation, Session, SessionState, Stamp};
 use sojourn_service::coordinator::Denial;
 
-/// Returns a state that, when imported, ends every earlier copy of `session`. Returns `None` if earlier
-/// copies expire without it.
+/// Returns the record to export for a session that is no longer valid. When imported, it invalidates any copy
+/// of the session from an earlier export. Returns `None` if such copies would expire on their own.
 pub(super) fn build_tombstone(session: Session, denial: &Denial, now_ms: u64) -> Option<Session> {
     let reason = match denial {
         Denial::NamespaceRevoked => "namespace_ended",

@@ -20,15 +20,16 @@ use crate::status::{Failure, Reason};
 const VERSION_BASIC: u8 = 1;
 const VERSION_WITH_RETIRED: u8 = 2;
 
-/// The maximum size of a cursor that is accepted. A cursor with 1,000 origins takes about 8,000 bytes.
+/// The maximum accepted size of a cursor, in bytes. For comparison, a cursor whose version vector has 1,000
+/// entries takes about 8,000 bytes.
 const CURSOR_BYTES_MAX: usize = 16 * 1024;
 
 /// A client's position in the change feed of one partition.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Cursor {
-    /// The writes that have been delivered.
+    /// The writes whose events have been delivered to the client.
     pub(super) progress: ReaderProgress,
-    /// The point up to which expiries have been delivered.
+    /// The expiry time and session key up to which expiry events have been delivered to the client.
     pub(super) expiry_frontier: ExpiryFrontier,
 }
 

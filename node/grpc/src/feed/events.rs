@@ -15,7 +15,7 @@ use super::request::EventFilter;
 use crate::convert;
 use crate::handler::Handler;
 
-/// What this node knows about an event's session, beyond what the log entry contains.
+/// The session data that a change feed event needs in addition to its log entry.
 pub(super) struct SessionContext {
     /// The session's current record, even if the session has ended.
     pub(super) state: Option<Bytes>,
@@ -40,8 +40,8 @@ impl Handler {
         SessionContext { state, state_before_end, principal }
     }
 
-    /// Returns the principal in an encoded session, or an empty string if it has no login. Returns `None` if
-    /// the session has ended, is partial or is malformed.
+    /// Returns the principal in an encoded session, or an empty string if no one is logged in. Returns `None`
+    /// if the session has ended, is only partly replicated or is malformed.
     fn read_principal(&self, state: &Bytes) -> Option<String> {
         let view = SessionView::open(state, &self.coordinator.decode_limits).ok()?;
         if view.has_ended() || !view.is_complete() {
@@ -51,7 +51,7 @@ impl Handler {
         Some(login.map_or_else(String::new, |login| (*login.principal).to_owned()))
     }
 
-    /// Builds the event for a write to a session. Returns `None` if the filter excludes it.
+    /// Builds the change feed event for a write to a session. Returns `None` if `filter` excludes the event.
     pub(super) fn build_write_event(
         &self,
         filter: &EventFilter,
@@ -91,7 +91,7 @@ impl Handler {
         Some(event)
     }
 
-    /// Builds the event for an expired session. Returns `None` if the filter excludes it.
+    /// Builds the change feed event for an expired session. Returns `None` if `filter` excludes the event.
     pub(super) fn build_expiry_event(
         &self,
         filter: &EventFilter,
@@ -137,8 +137,8 @@ impl Handler {
         everywhere.chain(by_name.map(revoked)).flatten().collect()
     }
 
-    /// Builds an event with only its common fields set. `key` is `None` for an event that is not about one
-    /// session. Returns `None` if the filter excludes the principal.
+    /// Builds a change feed event with only the fields that all event types share. `key` is `None` for an
+    /// event that is not about one session. Returns `None` if `filter` excludes the principal.
     fn build_base_event(
         &self,
         filter: &EventFilter,

@@ -17,9 +17,9 @@ const EXPIRIES_PER_SCAN_MAX: usize = 16_384;
 
 /// The result of scanning one partition for expired sessions.
 pub(super) struct ExpiryScan {
-    /// The sessions that have expired since the previous scan, ordered by expiry time.
+    /// The expiry time and key of each session that has expired since the previous scan, ordered by time.
     pub(super) expired: BTreeSet<ExpiryFrontier>,
-    /// The point up to which the scan has found all expiries.
+    /// The expiry time and session key up to which the scan has found every expired session.
     pub(super) scanned_until: ExpiryFrontier,
     /// The earliest time at which another scan can find an expiry, in milliseconds since the Unix epoch.
     pub(super) next_expiry_ms: u64,
@@ -50,8 +50,9 @@ impl ExpiryScan {
 }
 
 impl Handler {
-    /// Returns the point up to which sessions have expired on every node's clock, allowing for the maximum
-    /// clock skew. Returns `None` while this node's clock cannot be trusted.
+    /// Returns the latest time that has passed on every node's clock: the current time minus the maximum
+    /// clock skew. Expiries up to that time can be reported. Returns `None` while this node's clock cannot be
+    /// trusted.
     pub(super) fn safe_expiry_frontier(&self) -> Option<ExpiryFrontier> {
         let now_ms = self.coordinator.engine.trusted_wall_ms().ok()?;
         Some(ExpiryFrontier::end_of(

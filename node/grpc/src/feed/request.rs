@@ -27,7 +27,8 @@ pub(super) struct EventFilter {
 /// A validated `Watch` request.
 pub(super) struct WatchSpec {
     pub(super) filter: EventFilter,
-    /// The partitions to watch, each with the cursor to resume from. `None` starts at the current position.
+    /// The partitions to watch, each with the cursor to resume from. Without a cursor, the stream delivers
+    /// only new events.
     pub(super) partitions: BTreeMap<Partition, Option<Cursor>>,
 }
 

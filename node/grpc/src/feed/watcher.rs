@@ -28,37 +28,40 @@ use super::request::{EventFilter, WatchSpec, partition_moved_error};
 use crate::handler::Handler;
 use crate::status::Failure;
 
-/// The maximum number of entries that are read from the log tail in one batch.
+/// The maximum number of entries that are read in one batch from the newest, in-memory part of the
+/// replication log.
 const TAIL_BATCH_ENTRIES_MAX: usize = 256;
 
-/// A frontier that precedes every possible expiry.
+/// A position in expiry order (by time, and then by session key) that precedes every possible expiry.
 const EARLIEST_FRONTIER: ExpiryFrontier = ExpiryFrontier { ms: 0, key: Key([0; 16]) };
 
-/// A stream's position and catch-up state in one partition.
+/// A change feed stream's position in one partition, and whether it must catch up from the log there.
 struct PartitionState {
     progress: ReaderProgress,
     expiry_frontier: ExpiryFrontier,
     /// The earliest time at which a session can expire, in milliseconds since the Unix epoch. Expiry scans
     /// are skipped until then.
     next_expiry_ms: u64,
-    /// Whether the log may contain undelivered entries that only a catch-up read will find.
+    /// Whether the log may contain undelivered entries that following its tail would miss. They must be found
+    /// by searching the log from the stream's version vector.
     needs_catch_up: bool,
-    /// Whether an entry may have been skipped because it arrived out of order. A catch-up read finds it once
-    /// its predecessors have arrived.
+    /// Whether an entry may have been skipped because it arrived before its predecessors. Once they have
+    /// arrived, the stream searches the log to deliver it.
     has_out_of_order_entries: bool,
-    /// Whether the position has changed since the last cursor was sent.
+    /// Whether the stream's position in the partition has changed since the client last received a cursor.
     has_unsent_cursor: bool,
 }
 
 /// A unit of work in the watcher's queue.
 enum QueuedItem {
-    /// A log entry from a catch-up read.
+    /// An older log entry that the stream read to catch up on a partition.
     CatchUpEntry(Partition, LogEntry),
     /// A new entry from the tail of the log.
     TailEntry(Arc<LogEntry>),
     /// A session that an expiry scan found to have expired.
     Expired(Partition, ExpiryFrontier),
-    /// Marks that all expiries up to this frontier have been queued.
+    /// Marks the end of an expiry scan. Every session that expired up to the given position precedes this
+    /// item in the queue.
     ExpiryScanCompleted(Partition, ExpiryFrontier),
 }
 
@@ -68,7 +71,9 @@ pub(super) struct Watcher {
     filter: EventFilter,
     partitions: BTreeMap<Partition, PartitionState>,
     log_position: LogPosition,
-    /// The last observed count of version vector advances that had no log entry.
+    /// The last observed number of times that a version vector advanced without a log entry, for example when
+    /// records were copied from another replica. If it changes, every partition must be checked for missed
+    /// writes.
     vector_jumps: u64,
     queue: VecDeque<QueuedItem>,
     pending_events: Vec<pb::WatchEvent>,
@@ -174,7 +179,8 @@ impl Watcher {
         moved_partition.map_or(Ok(()), |partition| Err(partition_moved_error(*partition)))
     }
 
-    /// Takes the pending events as a message, together with the cursors that follow them.
+    /// Moves the pending events into a message, together with the cursors from which the client can resume
+    /// after those events.
     fn take_message(&mut self) -> pb::WatchEvents {
         self.pending_bytes = 0;
         let mut cursors = Vec::new();
@@ -217,7 +223,8 @@ impl Watcher {
         !self.queue.is_empty() || self.partitions.values().any(|state| state.needs_catch_up)
     }
 
-    /// Skips to the end of the log tail, and marks every partition for a catch-up read.
+    /// Skips to the end of the log, and marks every partition as needing to catch up, so that the skipped
+    /// entries are found by version vector instead.
     fn fall_back_to_catch_up(&mut self) {
         self.log_position = self.handler.coordinator.engine.log_end();
         self.partitions
@@ -225,8 +232,8 @@ impl Watcher {
             .for_each(|state| (state.needs_catch_up, state.has_out_of_order_entries) = (true, true));
     }
 
-    /// Queues the next entries after the partition's version vector. Emits a `Missed` event if the log no
-    /// longer contains some of them.
+    /// Queues the partition's next log entries that the stream has not delivered. Emits a `Missed` event if
+    /// the log no longer contains some of the undelivered entries.
     async fn catch_up_partition(&mut self, partition: Partition) {
         let Some(state) = self.partitions.get_mut(&partition) else { return };
         let engine = &self.handler.coordinator.engine;
@@ -348,8 +355,8 @@ impl Watcher {
         }
     }
 
-    /// Schedules the expiry of a session that was created or whose idle timeout changed. If the scans have
-    /// already passed its expiry time, the event is emitted immediately.
+    /// Makes sure that the expiry of a session is reported, after the session was created or its idle timeout
+    /// changed. If the expiry scans have already passed its expiry time, emits the event immediately.
     async fn schedule_expiry(&mut self, partition: Partition, key: Key, state: &Bytes) {
         let Some(partition_state) = self.partitions.get_mut(&partition) else { return };
         let Ok(view) = SessionView::open(state, &self.handler.coordinator.decode_limits) else { return };
@@ -372,7 +379,8 @@ impl Watcher {
         self.push_event(event);
     }
 
-    /// Returns `false` if the session was touched or revoked after the scan found it expired.
+    /// Returns whether a session that a scan found expired is still expired. It is not if it has since been
+    /// used again or revoked.
     fn is_still_expired(
         &mut self,
         partition: Partition,
@@ -461,7 +469,8 @@ impl Watcher {
         self.should_send_cursors = self.partitions.values().any(|state| state.has_unsent_cursor);
     }
 
-    /// Waits for a new log entry, a timer tick or a membership change.
+    /// Waits until there is a new log entry, the expiry scan or cursor timer fires, or the membership
+    /// changes.
     async fn wait_for_work(&mut self) -> Result<(), Failure> {
         let engine = Arc::clone(&self.handler.coordinator.engine);
         tokio::select! {
@@ -469,8 +478,8 @@ impl Watcher {
             _ = self.expiry_timer.tick() => self.queue_expiries().await?,
             _ = self.cursor_timer.tick() => self.schedule_cursor_update(),
             changed = self.membership.changed() => {
-                // `changed` has marked the update as seen. Mark it again, so that `check_placement` handles
-                // it.
+                // `changed` has marked the update as seen. Mark it again, so that
+                // `check_partitions_still_served` handles it.
                 self.membership.mark_changed();
                 if changed.is_err() {
                     return Err(Failure::new(crate::status::Reason::NotReady, "this node is shutting down"));

@@ -13,7 +13,8 @@ use prometheus_client::registry::Registry;
 /// The label names and values that identify one sample of a metric.
 pub(super) type Labels = Vec<(&'static str, String)>;
 
-/// A histogram's sum, and each bucket's upper bound and count. The counts are not cumulative.
+/// The data of one histogram: the sum of all observations, and each bucket's upper bound and count. The
+/// counts are not cumulative.
 #[derive(Clone, Debug)]
 pub(super) struct HistogramData {
     pub(super) sum: f64,
@@ -22,7 +23,7 @@ pub(super) struct HistogramData {
 
 #[derive(Debug)]
 enum Samples {
-    /// Monotonic counters. The encoder appends `_total` to their name.
+    /// The samples of a counter metric. The encoder appends `_total` to the metric's name.
     Counters(Vec<(Labels, f64)>),
     Gauges(Vec<(Labels, f64)>),
     Histograms(Vec<(Labels, HistogramData)>),

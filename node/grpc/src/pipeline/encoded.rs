@@ -24,7 +24,8 @@ const REPLIES_FIELD: u8 = 1;
 #[derive(Default)]
 pub(super) struct EncodedBatch {
     buffer: Vec<u8>,
-    /// The size of the previous message, which is used to preallocate the next one.
+    /// The size of the previous message, in bytes. The buffer for the next message is preallocated to this
+    /// size.
     previous_message_bytes: usize,
 }
 
@@ -157,8 +158,9 @@ fn put_attribute(out: &mut Vec<u8>, name: &str, value: ValueView<'_>) {
     put_bytes(out, kind, &bytes);
 }
 
-/// Appends a nested message whose length is not known in advance. Two bytes are reserved for the length
-/// prefix, which fits most messages. For any other prefix size, the message is shifted.
+/// Appends a nested protobuf message whose length is not known in advance. Reserves two bytes for the length
+/// prefix, which suits most messages. If the prefix needs a different size, moves the message's bytes
+/// afterward.
 fn put_message<T>(out: &mut Vec<u8>, tag: u8, put: impl FnOnce(&mut Vec<u8>) -> T) -> T {
     // 0x80 is the smallest length whose varint takes two bytes.
     put_field_header(out, tag, 0x80);

@@ -32,9 +32,9 @@ use super::stream_shutdown::{ShutdownListener, StreamShutdown};
 
 pub(super) use service::PipelineService;
 
-/// A buffer that collects responses into one pipeline message.
+/// A buffer that collects several responses into one message of a `Pipeline` stream.
 pub(super) trait ResponseBatch: Default + Unpin {
-    /// The type of the finished message.
+    /// The type of the outgoing message that `take_message` returns.
     type Message;
 
     /// Adds the response to a read that completed from memory. On error, the batch is unchanged.
@@ -88,10 +88,10 @@ impl ResponseBatch for ProtoBatch {
     }
 }
 
-/// The response stream of one pipeline.
+/// The response stream of one `Pipeline` RPC.
 ///
-/// When it ends normally, every accepted request has a response. The client therefore knows that a request
-/// without a response was not executed.
+/// The stream ends normally only after every accepted request has received a response. The client therefore
+/// knows that a request without a response was not executed.
 pub(super) struct PipelineResponses<S, R> {
     handler: Arc<Handler>,
     origin: RequestSource,
@@ -101,10 +101,10 @@ pub(super) struct PipelineResponses<S, R> {
     backlog: VecDeque<pb::PipelineCall>,
     in_flight: FuturesUnordered<BoxFuture<'static, pb::PipelineReply>>,
     shutdown: ShutdownListener,
-    /// Tracks the stream's buffer memory. It is `None` on streams between nodes.
+    /// Tracks the memory that the stream's buffered messages use. `None` on streams between nodes.
     pub(super) meter: Option<Arc<StreamMeter>>,
-    /// The memory charge for the current request message. The message's waiting requests share it, because
-    /// each of them keeps the whole message in memory.
+    /// Counts the current request message toward the stream's memory usage. All waiting requests from that
+    /// message share this charge, because each of them keeps the whole message in memory.
     message_charge: Option<Arc<BufferCharge>>,
     batch: R,
 }
@@ -140,8 +140,8 @@ where
         }
     }
 
-    /// Refills the backlog from the next request message if it is empty. Returns `false` if no message is
-    /// available or the stream has ended.
+    /// If `unstarted_requests` is empty, refills it from the next request message. Returns `false` if it is
+    /// empty and no message is available, or if the stream has ended.
     fn fill_backlog(&mut self, cx: &mut Context<'_>) -> Result<bool, Status> {
         if !self.backlog.is_empty() {
             return Ok(true);
@@ -162,8 +162,9 @@ where
         }
     }
 
-    /// Starts the next request in the backlog. Returns its response if it completed immediately, except for a
-    /// read from memory, which is added directly to the batch.
+    /// Starts the next request in `unstarted_requests`, and returns its response if it completed immediately.
+    /// Returns `None` if the request must wait, or if it was a read that has already added its response to
+    /// the batch.
     fn start_next_request(&mut self, cx: &mut Context<'_>) -> Option<pb::PipelineReply> {
         let pb::PipelineCall { id, timeout_ms, call, traceparent } = self.backlog.pop_front()?;
         let with_id = move |reply| pb::PipelineReply { id, reply: Some(reply) };

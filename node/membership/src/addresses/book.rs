@@ -10,18 +10,21 @@ use sojourn_model::session::ReplicaId;
 
 use crate::{Node, NodeState};
 
-/// The highest announcement version that is accepted from a peer. The limit leaves a node room to override
-/// any wrong announcement about itself.
+/// The highest version number that is accepted in a peer's address announcement. It is far below `u64::MAX`,
+/// so that a node can always correct a wrong announcement about itself by using a higher version.
 const ANNOUNCEMENT_VERSION_MAX: u64 = u64::MAX / 2;
-/// The maximum length of an address in bytes. It matches the limit in the cluster state.
+/// The maximum length of a node's `host:port` address, in bytes. The same limit applies to the addresses that
+/// are committed in Raft.
 const ADDRESS_BYTES_MAX: usize = 255;
 
-/// The address and capabilities that a node announced at its most recent start.
+/// The address and capabilities that a node reports to its peers each time it starts. Peers pass it on
+/// directly, without waiting for Raft.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Announcement {
     /// The `host:port` address at which the node is reachable.
     pub address: String,
-    /// The announcement's version, which increases each time the node starts. The higher version wins.
+    /// The version of this announcement, which increases each time the node starts. Of two announcements from
+    /// the same node, the one with the higher version wins.
     pub number: u64,
     /// The fingerprint of the node's cluster key, or `None` if the node did not announce it.
     #[serde(default)]
@@ -31,18 +34,18 @@ pub struct Announcement {
     pub supports_zones: bool,
 }
 
-/// The newest address announcement of each node.
+/// The latest known address of each node, as the nodes themselves have announced it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AddressBook {
-    /// The replica ID of the node that owns this address book, once it has one.
+    /// The replica ID of the local node, or `None` until the cluster has assigned one.
     #[serde(skip)]
     own: Option<ReplicaId>,
     announcements: BTreeMap<ReplicaId, Announcement>,
 }
 
 impl AddressBook {
-    /// Records this node's address and key fingerprint at startup, with a version that supersedes its
-    /// previous announcement.
+    /// Records this node's own address and cluster key fingerprint at startup. The new entry gets a higher
+    /// version than the node's previous entry, so that peers replace their copies.
     pub fn announce(&mut self, local_replica: ReplicaId, address: &str, key: Option<KeyFingerprint>) {
         self.own = Some(local_replica);
         let number = self.announcements.get(&local_replica).map_or(0, |before| before.number) + 1;
@@ -52,11 +55,12 @@ impl AddressBook {
         );
     }
 
-    /// Stores an announcement about `replica` if it is newer than the stored one. Returns whether the address
-    /// book changed.
+    /// Stores an address announcement about `replica` if it is newer than the stored one. Returns whether the
+    /// address book changed.
     ///
-    /// A wrong announcement about this node is never stored. Instead, this node raises its own version to
-    /// override it. This happens after a start from an old copy of the disk, which reuses version numbers.
+    /// If the announcement contradicts this node's own entry, it is not stored. Instead, this node raises the
+    /// version of its own entry, so that the correct entry wins. Such a conflict occurs after a start from an
+    /// old copy of the disk, which reuses version numbers.
     pub fn merge_announcement(&mut self, replica: ReplicaId, received: Announcement) -> bool {
         if received.number > ANNOUNCEMENT_VERSION_MAX
             || !(1..=ADDRESS_BYTES_MAX).contains(&received.address.len())
@@ -84,8 +88,9 @@ impl AddressBook {
         is_newer
     }
 
-    /// Records the address of a node that was downgraded to a release without announcements, overriding the
-    /// node's last announcement. Returns whether the address book changed.
+    /// Records the address of a node that was downgraded to a release that does not announce addresses. The
+    /// address replaces the one that the node announced before the downgrade. Returns whether the address
+    /// book changed.
     pub fn merge_unversioned_address(&mut self, replica: ReplicaId, address: &str) -> bool {
         let known = self.announcements.get_mut(&replica).filter(|_| self.own != Some(replica));
         let Some(known) = known.filter(|known| known.address != address) else { return false };
@@ -98,7 +103,8 @@ impl AddressBook {
         true
     }
 
-    /// Overwrites the address of each node in `nodes` with its announced address, if it has one.
+    /// Updates each node in `nodes` with the address that it last announced. Nodes that have not announced an
+    /// address are unchanged.
     pub fn apply_addresses(&self, nodes: &mut BTreeMap<ReplicaId, Node>) {
         for (replica, announcement) in &self.announcements {
             if let Some(node) =
@@ -109,7 +115,8 @@ impl AddressBook {
         }
     }
 
-    /// Returns the announced cluster key fingerprints of `nodes`, excluding removed nodes.
+    /// Returns the cluster key fingerprint that each node in `nodes` has reported. Removed nodes, and nodes
+    /// that have not reported a fingerprint, are omitted.
     #[must_use]
     pub fn key_fingerprints(&self, nodes: &BTreeMap<ReplicaId, Node>) -> BTreeMap<ReplicaId, KeyFingerprint> {
         let is_member =
@@ -123,12 +130,13 @@ impl AddressBook {
         self.announcements.get(&replica).is_some_and(|announcement| announcement.supports_zones)
     }
 
-    /// Returns the version of this node's own announcement, or 0 if it has none.
+    /// Returns the version number of this node's own entry in the address book, or 0 if there is no such
+    /// entry.
     pub(crate) fn local_version(&self) -> u64 {
         self.own.and_then(|own| self.announcements.get(&own)).map_or(0, |own| own.number)
     }
 
-    /// Iterates over all announcements in replica ID order.
+    /// Iterates over the latest address announcement of each node, in replica ID order.
     pub fn iter(&self) -> impl Iterator<Item = (ReplicaId, &Announcement)> {
         self.announcements.iter().map(|(replica, announcement)| (*replica, announcement))
     }

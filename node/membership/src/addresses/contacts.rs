@@ -9,10 +9,10 @@ use sojourn_storage::store::{Batch, StoreError};
 use super::AddressBook;
 use crate::disk::{self, Disk};
 
-/// The peer addresses that a node saves to disk.
+/// The peer addresses that a node saves to disk, so that it can find its cluster after a restart.
 ///
-/// They are stored unencrypted, so that a node that was rejected for a wrong cluster key can still read them
-/// after the key is corrected.
+/// The addresses are stored unencrypted, so that they stay readable if an operator corrects a wrong cluster
+/// key.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct SavedContacts {
@@ -20,15 +20,17 @@ pub(crate) struct SavedContacts {
     /// it.
     pub(crate) cluster_exists: bool,
     pub(crate) book: AddressBook,
-    /// Maps each `host:port` with a DNS name to the resolved address that was last reached.
+    /// The last working IP address for each peer address that contains a DNS name, keyed by that `host:port`
+    /// address.
     pub(crate) resolved: BTreeMap<String, String>,
-    /// The addresses learned from nodes that contacted this node before it joined.
+    /// The addresses of the nodes that this node learned of from incoming requests, before it had joined the
+    /// cluster.
     pub(crate) callers: BTreeSet<String>,
 }
 
 impl SavedContacts {
-    /// Loads the saved contacts. Returns empty contacts if none were saved or they cannot be decoded, because
-    /// peers can supply them again.
+    /// Loads the saved peer addresses. Returns an empty value if none were saved or they cannot be decoded,
+    /// which is safe because peers send their addresses again.
     pub(crate) async fn load(disk: &Disk) -> Result<Self, StoreError> {
         let Some(keys::Contacts(bytes)) = disk.run(keys::Contacts::get).await? else {
             return Ok(Self::default());

@@ -22,12 +22,14 @@ use crate::disk::Disk;
 use crate::raft_types::RaftPeer;
 use crate::{Membership, NodeState};
 
-/// This node's address book, and its progress in exchanging addresses with the other members.
+/// The latest known address of each node, and the set of peers with which this node has already exchanged
+/// those addresses.
 pub(crate) struct AddressExchange {
-    /// The address book, in a watch channel so that other tasks can subscribe to changes.
+    /// The latest known address of each node, in a watch channel so that other tasks can subscribe to
+    /// changes.
     pub(crate) book: watch::Sender<AddressBook>,
-    /// The peers with which this node has exchanged addresses since startup. A peer is removed when its
-    /// connection is lost.
+    /// The peers with which this node has exchanged addresses since it started. A peer is taken out of the
+    /// set when the connection to it is lost, so that it is contacted again.
     contacted_peers: Mutex<BTreeSet<ReplicaId>>,
     peer_lost: Notify,
     disk: Disk,
@@ -35,7 +37,7 @@ pub(crate) struct AddressExchange {
 }
 
 impl AddressExchange {
-    /// Creates the exchange state from the contacts that are currently on disk.
+    /// Creates the state of the address exchange from the peer addresses that were loaded from disk.
     pub(crate) fn new(disk: Disk, saved_contacts: SavedContacts) -> Self {
         let book = watch::Sender::new(saved_contacts.book.clone());
         let contacted_peers = Mutex::default();
@@ -44,19 +46,22 @@ impl AddressExchange {
         Self { book, contacted_peers, peer_lost, disk, saved_contacts }
     }
 
-    /// Marks a peer as lost, so that the exchange task contacts it again.
+    /// Records that the connection to a peer was lost, so that the background task exchanges addresses with
+    /// that peer again.
     pub(crate) fn mark_lost(&self, replica: ReplicaId) {
         self.contacted_peers.lock().remove(&replica);
         self.peer_lost.notify_one();
     }
 
-    /// Returns whether this node has exchanged addresses with the peer. If so, the peer's key fingerprint is
-    /// known, provided that its release announces one.
+    /// Returns whether this node has exchanged addresses with `replica`. The exchange includes cluster key
+    /// fingerprints, so the peer's fingerprint is then known, unless the peer runs a release that does not
+    /// send one.
     pub(crate) fn has_contacted(&self, replica: ReplicaId) -> bool {
         self.contacted_peers.lock().contains(&replica)
     }
 
-    /// Merges the announcements that peer `from` sent into the address book, and marks the peer as contacted.
+    /// Merges the node addresses that the peer `from` has sent into the address book, and records that the
+    /// exchange with that peer is complete.
     pub(crate) fn receive_announcements(&self, from: ReplicaId, received: Vec<pb::Announcement>) {
         let version_before = self.book.borrow().local_version();
         self.book.send_if_modified(|book| {
@@ -75,7 +80,8 @@ impl AddressExchange {
         }
     }
 
-    /// Returns the members that this node still has to contact, with their addresses.
+    /// Returns the members with which this node has not exchanged addresses yet, each with its last known
+    /// address.
     fn pending_peers(
         &self,
         membership: &Membership,
@@ -89,7 +95,7 @@ impl AddressExchange {
     }
 }
 
-/// Converts all announcements in the address book to protobuf messages.
+/// Converts all entries of the address book to protobuf messages, for sending to a peer.
 pub(crate) fn encode_announcements(book: &AddressBook) -> Vec<pb::Announcement> {
     let encode = |(replica, announcement): (ReplicaId, &Announcement)| pb::Announcement {
         replica_id: replica.0.into(),
@@ -116,8 +122,8 @@ fn decode_announcement(message: pb::Announcement) -> Option<(ReplicaId, Announce
 }
 
 impl MembershipCore {
-    /// Exchanges addresses with every member that has not been contacted yet, and retries with backoff. Runs
-    /// until the node shuts down.
+    /// Exchanges known node addresses with every member that has not been contacted yet, and retries with
+    /// backoff until each exchange succeeds. Runs until the node shuts down.
     pub(crate) async fn run_address_exchange(self: Arc<Self>) {
         let mut view = self.view.clone();
         let mut book = self.address_exchange.book.subscribe();
@@ -156,8 +162,8 @@ impl MembershipCore {
         }
     }
 
-    /// Exchanges addresses with all `targets` concurrently. Unless `targets` is empty, also contacts the
-    /// seeds, which may know newer addresses.
+    /// Exchanges known node addresses with all `targets` concurrently. Unless `targets` is empty, also
+    /// contacts the seed nodes, which may know a target's new address.
     async fn exchange_with_peers(&self, targets: &BTreeMap<ReplicaId, RaftPeer>) {
         let members = targets.iter().map(|(replica, peer)| async {
             if let Ok(response) = self.send_address_book(&peer.address, peer.expected_identity()).await {
@@ -190,7 +196,8 @@ impl MembershipCore {
             .receive_announcements(from, response.map(|response| response.announcements).unwrap_or_default());
     }
 
-    /// Saves the address book and the resolved addresses to disk if they have changed.
+    /// Saves the known peer addresses and their cached DNS results to disk, if they have changed since the
+    /// last save.
     async fn save_contacts_if_changed(&self) {
         let book = self.address_exchange.book.borrow().clone();
         let resolved = self.peers.channels.resolved();

@@ -4,37 +4,40 @@
 
 use std::time::Duration;
 
-/// The information that a bootstrap node has gathered about whether the cluster exists.
+/// What a node has learned so far about whether its cluster already exists. The node collects this
+/// information before it bootstraps a new cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct DiscoveryProgress {
-    /// The number of seeds, excluding this node.
+    /// The number of configured seed nodes, excluding this node.
     pub(super) seed_count: usize,
-    /// The number of seeds that reported that they belong to no cluster.
+    /// The number of seed nodes that have reported that they belong to no cluster.
     pub(super) seeds_without_cluster: usize,
-    /// Whether a cluster member was detected, or another bootstrap node that takes precedence.
+    /// Whether this node has detected either a member of an existing cluster, or another node that is about
+    /// to bootstrap the cluster and has priority.
     pub(super) cluster_exists: bool,
-    /// How long this node has been querying the seeds.
+    /// How long this node has been asking the seed nodes whether a cluster exists.
     pub(super) elapsed: Duration,
-    /// The time after which this node bootstraps even if too few seeds have responded. `None` means never.
+    /// How long this node waits for the seed nodes before it bootstraps the cluster without their
+    /// confirmation. With `None`, it never does so.
     pub(super) bootstrap_wait: Option<Duration>,
 }
 
-/// The next action of a bootstrap node.
+/// The next action of a node that is configured to bootstrap the cluster and has an empty data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum BootstrapDecision {
     /// Create a new cluster.
     Bootstrap,
-    /// Join the existing cluster like any other node.
+    /// Join the existing cluster instead of creating a new one.
     Join,
-    /// Keep querying the seeds.
+    /// Keep asking the seed nodes, because it is not yet known whether a cluster exists.
     Wait,
 }
 
-/// Decides whether to bootstrap, join or wait.
+/// Decides whether this node creates a new cluster, joins an existing one, or keeps waiting.
 ///
-/// Unless `bootstrap_wait` has elapsed, bootstrapping requires more than half of the other seeds to report
-/// that no cluster exists. Any two such majorities overlap. The bootstrap node does not count itself, because
-/// it may have lost its disk.
+/// Until `bootstrap_anyway_after` has elapsed, the node creates a cluster only if more than half of the other
+/// seed nodes report that none exists. Any two such majorities have a seed node in common. The node does not
+/// count itself, because its empty disk may be the result of data loss.
 pub(super) fn decide_bootstrap(progress: &DiscoveryProgress) -> BootstrapDecision {
     let DiscoveryProgress { seed_count, seeds_without_cluster, cluster_exists, elapsed, bootstrap_wait } =
         *progress;

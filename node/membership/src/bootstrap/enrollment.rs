@@ -16,9 +16,11 @@ use crate::peers::PeerClients;
 use crate::start::BOOTSTRAP_REPLICA_ID;
 use crate::{ClusterState, JoinCandidate, LocalNode, MembershipConfig, MembershipError, Refusal, join};
 
-/// How long a bootstrap node waits before it first logs the seeds that have not responded.
+/// How long a node that is waiting to bootstrap the cluster delays its first warning about seed nodes that
+/// have not responded.
 const FIRST_REPORT_DELAY: Duration = Duration::from_secs(2);
-/// How often a bootstrap node repeats its log message about seeds that have not responded.
+/// How often a node that is waiting to bootstrap the cluster repeats its warning about seed nodes that have
+/// not responded.
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The inputs that a node needs to join or bootstrap a cluster.
@@ -34,14 +36,15 @@ pub(crate) struct Enrollment<'a> {
     pub(crate) has_joined_before: bool,
 }
 
-/// The replica ID that a node was assigned, and the cluster state that it received with the ID.
+/// The replica ID that the cluster assigned to a joining node, and the cluster state from the same join
+/// response.
 type ReplicaAssignment = (ReplicaId, ClusterState);
 
-/// The result of a bootstrap node's search for an existing cluster.
+/// The result of searching for an existing cluster, which a node does before it bootstraps a new one.
 enum DiscoveryResult {
     /// No cluster exists, so this node bootstraps one.
     NoCluster,
-    /// A cluster exists, and a seed has already admitted this node.
+    /// A cluster exists, and a seed node has already admitted this node to it.
     Joined(ReplicaAssignment),
     /// A cluster exists or another node is bootstrapping it, so this node must join.
     MustJoin(ClusterEvidence),
@@ -103,7 +106,8 @@ impl Enrollment<'_> {
         join::join(&join_addresses, self.candidate, self.peers, self.config, self.env).await
     }
 
-    /// Queries the seeds and listens for incoming requests until it is clear whether a cluster exists.
+    /// Determines whether a cluster already exists, by sending join requests to the seed nodes and watching
+    /// for requests from cluster members.
     async fn discover_cluster(&self) -> Result<DiscoveryResult, MembershipError> {
         let seeds: Vec<&String> = self.local_node.other_seeds().collect();
         let mut requests: FuturesUnordered<_> =
@@ -178,7 +182,8 @@ impl Enrollment<'_> {
         }
     }
 
-    /// Sends a join request to one seed. A retry first waits for the next backoff delay.
+    /// Sends a join request to one seed node. If `is_retry` is true, first sleeps for the next delay of
+    /// `backoff`.
     async fn request_join<'s>(
         &self,
         seed: &'s str,
@@ -193,7 +198,8 @@ impl Enrollment<'_> {
     }
 }
 
-/// Formats a message that lists the seeds that a bootstrap node is waiting for, each with its last error.
+/// Formats the message that a node logs while it waits to bootstrap the cluster. The message lists each seed
+/// node that has not responded, with its last error.
 fn format_missing_seeds<'s>(
     missing: impl Iterator<Item = &'s str>,
     errors: &BTreeMap<&str, String>,

@@ -17,8 +17,8 @@ use tonic::{Code, Request, Response, Status, async_trait};
 use crate::service::{authenticate_node, rejection_status};
 use crate::{LocalNode, Refusal};
 
-/// The gRPC status details that mark a response from a node that is still starting. Such a response says
-/// nothing about whether a cluster exists.
+/// The value of the gRPC status details in an error response from a node that is still starting. The caller
+/// treats that node as unreachable, because it cannot say yet whether a cluster exists.
 pub(crate) const STARTING_STATUS_DETAILS: &[u8] = b"starting";
 
 /// Handles membership requests from other nodes until this node has joined or bootstrapped a cluster.
@@ -35,7 +35,8 @@ struct StartupShared {
 
 #[derive(Default)]
 struct StartupState {
-    /// Set once the disk has shown that this node has never belonged to a cluster.
+    /// This node's settings, if it has never belonged to a cluster. `None` if it has, or if its data
+    /// directory has not been checked yet.
     new_node: Option<NewNode>,
     evidence: ClusterEvidence,
 }
@@ -47,14 +48,15 @@ struct NewNode {
     may_bootstrap: bool,
 }
 
-/// Evidence of an existing cluster, collected from incoming requests.
+/// Signs that a cluster already exists, which a starting node collects from the requests that it receives.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ClusterEvidence {
     /// The name of a cluster member that contacted this node.
     pub(crate) member_name: Option<String>,
-    /// Whether another node is bootstrapping the cluster and takes precedence over this node.
+    /// Whether another node is about to bootstrap the same cluster, and has priority because its name sorts
+    /// before this node's name.
     pub(crate) has_rival_bootstrap_node: bool,
-    /// The node addresses that the incoming requests contained.
+    /// The node addresses that the incoming requests contained. This node can use them to join the cluster.
     pub(crate) addresses: BTreeSet<String>,
 }
 
@@ -65,23 +67,25 @@ impl StartupService {
         MembershipServiceServer::new(self.clone())
     }
 
-    /// Marks this node as new. From now on, join requests get the response that no cluster exists yet.
+    /// Records that this node has never belonged to a cluster. From now on, the service tells joining nodes
+    /// that no cluster exists yet.
     pub(crate) fn mark_as_new_node(&self, local: &LocalNode, may_bootstrap: bool) {
         self.shared.state.lock().new_node = Some(NewNode { local: local.clone(), may_bootstrap });
     }
 
-    /// Returns the evidence of an existing cluster that has been collected so far.
+    /// Returns the signs of an existing cluster that incoming requests have provided so far.
     pub(crate) fn evidence(&self) -> ClusterEvidence {
         self.shared.state.lock().evidence.clone()
     }
 
-    /// Waits until an incoming request adds evidence of an existing cluster.
+    /// Waits until an incoming request shows that a cluster exists, or that another node is bootstrapping
+    /// one.
     pub(crate) async fn wait_for_evidence(&self) {
         self.shared.evidence_changed.notified().await;
     }
 
-    /// Records a request from a cluster member as evidence that the cluster exists. Returns the error status
-    /// to respond with.
+    /// Records that a cluster member has contacted this node, which proves that the cluster exists. Returns
+    /// the error to send to that member, because this node cannot serve requests yet.
     fn record_member_request<T>(
         &self,
         request: &Request<T>,

@@ -15,22 +15,25 @@ use super::publish::{is_caught_up, raft_members};
 use super::raft_types::{RaftPeer, raft_id};
 use super::{Change, JoinCandidate, Membership, Node, NodeState, desired_voters};
 
-/// One action that the leader takes to make Raft's configuration match the cluster state.
+/// One action that the Raft leader takes to make Raft's voters and learners match the cluster's list of
+/// nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum ReconcileStep {
     /// Commit the initial cluster state, because the cluster has not been bootstrapped yet.
     Bootstrap,
-    /// Start replicating the Raft log to a member that Raft does not know yet.
+    /// Add a node that has joined the cluster to Raft as a learner (non-voting member), so that it receives
+    /// the Raft log.
     AddLearner(ReplicaId),
-    /// Activate a joining node that has received the entire log.
+    /// Make a joining node active, because it has received the entire Raft log.
     Activate(ReplicaId),
     /// Replace the set of Raft voters.
     SetVoters(BTreeSet<ReplicaId>),
-    /// Remove a learner from Raft, after it has learned of its removal or has been unresponsive for too long.
+    /// Stop replicating the Raft log to a node that was removed from the cluster. This happens once the node
+    /// has received the log entry for its removal, or has been unresponsive for too long.
     RemoveLearner(ReplicaId),
 }
 
-/// The state from which the leader chooses the next reconciliation step.
+/// The state from which the Raft leader chooses its next change to Raft's voters and learners.
 struct ReconcileInput<'a> {
     is_bootstrapped: bool,
     nodes: &'a BTreeMap<ReplicaId, Node>,
@@ -40,7 +43,8 @@ struct ReconcileInput<'a> {
     voters_max: u32,
 }
 
-/// Returns the most urgent reconciliation step, or `None` if there is nothing to do yet.
+/// Returns the next action that brings Raft's voters and learners in line with the cluster's list of nodes.
+/// Returns `None` if they already match, or if the leader must wait for a node to catch up.
 fn next_step(input: &ReconcileInput<'_>) -> Option<ReconcileStep> {
     let ReconcileInput { nodes, raft_members, caught_up, .. } = input;
     if !input.is_bootstrapped {
@@ -69,8 +73,8 @@ fn next_step(input: &ReconcileInput<'_>) -> Option<ReconcileStep> {
     learners.find(|id| is_removed(id) && caught_up.contains(id)).map(ReconcileStep::RemoveLearner)
 }
 
-/// How long the leader keeps trying to notify an unresponsive node of its removal. After that, the node finds
-/// out by asking a member (see `removal_check`).
+/// How long the Raft leader keeps trying to notify an unresponsive node that it was removed. After that, the
+/// node learns of its removal only by asking a member, in the `removal_check` module.
 const REMOVAL_NOTICE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The removed nodes that have not learned of their removal, each with the monotonic time at which this
@@ -79,8 +83,8 @@ const REMOVAL_NOTICE_TIMEOUT: Duration = Duration::from_secs(60);
 struct PendingRemovalNotices(BTreeMap<ReplicaId, Duration>);
 
 impl PendingRemovalNotices {
-    /// Updates the pending notices, and returns the removed nodes that have been unresponsive for
-    /// `REMOVAL_NOTICE_TIMEOUT`.
+    /// Updates the set of removed nodes that have not learned of their removal. Returns those that the leader
+    /// has been trying to notify for at least `REMOVAL_NOTICE_TIMEOUT`.
     fn update_and_list_expired(
         &mut self,
         nodes: &BTreeMap<ReplicaId, Node>,
@@ -98,7 +102,8 @@ impl PendingRemovalNotices {
     }
 }
 
-/// Executes reconciliation steps whenever this node is the leader. Runs until the node shuts down.
+/// Keeps Raft's voters and learners in line with the cluster's list of nodes, whenever this node is the Raft
+/// leader. Runs until the node shuts down.
 pub(super) async fn run(core: Arc<MembershipCore>, bootstrap_node: JoinCandidate) {
     let mut metrics = core.raft.metrics();
     let mut view = core.view.clone();
@@ -123,8 +128,9 @@ pub(super) async fn run(core: Arc<MembershipCore>, bootstrap_node: JoinCandidate
     }
 }
 
-/// Chooses the next step from the current Raft metrics and view. Returns `None` unless this node is the
-/// leader and has applied its entire log.
+/// Chooses the next change to Raft's voters and learners, from the current Raft status and membership.
+/// Returns `None` if nothing needs to change, if this node is not the leader, or if it has not applied its
+/// entire log yet.
 fn plan_step(core: &MembershipCore, removal_notices: &mut PendingRemovalNotices) -> Option<ReconcileStep> {
     let metrics = core.raft.metrics().borrow().clone();
     let view: Arc<Membership> = core.view.borrow().clone();

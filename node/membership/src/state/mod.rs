@@ -26,33 +26,35 @@ pub use {self::recovery::Lineage, self::transition::Serving};
 /// The maximum length in bytes of a node name, region, zone, address or cluster ID.
 const TEXT_BYTES_MAX: usize = 255;
 
-/// The cluster state that Raft replicates: the nodes and the inputs to the partition layout.
+/// The cluster state that Raft replicates: the list of nodes, and the settings from which each node computes
+/// the assignment of partitions to nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterState {
     /// The ID of the cluster. It is empty until the cluster is bootstrapped.
     pub cluster_id: String,
-    /// The Raft log index of the last entry that was applied to this state.
+    /// The version of this state, which is the Raft log index of the last entry that was applied to it.
     pub epoch: u64,
     /// The most recently assigned replica ID. It only increases, so IDs are never reused.
     pub last_replica_id: ReplicaId,
     /// All nodes that have ever joined, including removed nodes.
     pub nodes: BTreeMap<ReplicaId, Node>,
-    /// The version of the newest layout. It increases when the active nodes or their weights or zones change,
-    /// and when a serving node is removed.
+    /// The version of the newest assignment of partitions to nodes (the layout). It increases when the active
+    /// nodes or their weights or zones change, and when a node that still serves partitions is removed.
     pub layout_version: u64,
-    /// The older layout that keeps serving during rebalancing. `None` means that the newest layout is
-    /// serving.
+    /// The previous assignment of partitions to nodes, which keeps serving requests while a rebalancing is in
+    /// progress. `None` if no rebalancing is in progress.
     #[serde(default)]
     pub serving: Option<ServingLayout>,
-    /// The number of partitions, which is fixed at bootstrap.
+    /// The number of partitions (shards), which is fixed when the cluster is bootstrapped.
     pub partition_count: u32,
     /// The number of replicas of each partition in each region.
     pub replicas_per_region: u32,
 }
 
 impl ClusterState {
-    /// Reconstructs the cluster state from a membership view. The result omits any rebalancing in progress,
-    /// because the view does not record which nodes the serving layout was computed from.
+    /// Reconstructs the cluster state from a `Membership` value. The result treats any rebalancing in
+    /// progress as finished, because `view` lacks the list of nodes from which the previous partition
+    /// assignment was computed.
     #[must_use]
     pub fn from_view(view: &Membership) -> Self {
         Self {
@@ -73,8 +75,8 @@ impl ClusterState {
         !self.cluster_id.is_empty()
     }
 
-    /// Computes the layout that currently serves requests. During rebalancing, the result also contains the
-    /// next layout.
+    /// Computes the assignment of partitions to nodes that currently serves requests. During rebalancing, the
+    /// result also contains the assignment that will replace it.
     #[must_use]
     pub fn layout(&self) -> Layout {
         let newest = self.newest_layout();
@@ -88,14 +90,15 @@ impl ClusterState {
         layout
     }
 
-    /// Computes the layout for the currently active nodes, whether or not that layout is serving yet.
+    /// Computes the assignment of partitions to the currently active nodes. During rebalancing, this is the
+    /// target assignment, which does not serve requests yet.
     #[must_use]
     pub fn newest_layout(&self) -> Layout {
         self.compute_layout(self.layout_version, &active_layout_nodes(&self.nodes))
     }
 
-    /// Applies a change, and returns the new state and the outcome. A rejected change leaves the state
-    /// unchanged.
+    /// Applies a membership change, and returns the new state and the outcome. A rejected change leaves the
+    /// state unchanged.
     #[must_use]
     pub fn apply(mut self, change: &Change) -> (Self, ChangeOutcome) {
         let active_before = active_layout_nodes(&self.nodes);
@@ -235,7 +238,9 @@ impl ClusterState {
     }
 }
 
-/// Handles a join request from a known data directory, by updating the node's address, weight and zone.
+/// Handles a join request from a node that is already a member, such as after a restart. Updates the node's
+/// address, weight and availability zone. Fails if the node was removed, or if its name or region has
+/// changed.
 fn rejoin(known: &mut Node, candidate: &JoinCandidate) -> Result<ChangeOutcome, Refusal> {
     let replica = known.replica;
     if sojourn_model::injected_bug!(RemovedNodeIsLetIn) && known.state == NodeState::Removed {

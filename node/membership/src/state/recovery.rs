@@ -14,49 +14,56 @@ use sojourn_model::session::ReplicaId;
 use super::ClusterState;
 use crate::{Change, ChangeOutcome, NodeState, REPLICA_ID_MAX, Refusal};
 
-/// The number of low bits in an epoch that count log entries. The higher bits contain the recovery
-/// generation.
+/// The number of low bits in the membership's version number (its epoch) that count Raft log entries. The
+/// remaining high bits contain the `RecoveryGeneration`, which changes with each recovery from a lost Raft
+/// majority.
 const EPOCH_COUNTER_BITS: u32 = 28;
 
-/// The number of low bits in a recovery generation that contain the ID of the node that ran the recovery.
+/// The number of low bits in a `RecoveryGeneration` that contain the replica ID of the node that ran the
+/// recovery. The remaining high bits count the recoveries.
 const REPLICA_ID_BITS: u32 = 15;
 
-/// The number of replica IDs that a recovery skips, because the lost nodes may have assigned them.
+/// The number of replica IDs that are skipped after a recovery from a lost Raft majority. The lost voters may
+/// have assigned these IDs without this node's knowledge, and an ID must never be reused.
 const SKIPPED_REPLICA_IDS: u16 = 256;
 
-/// The number of layout versions that a recovery skips, because the lost nodes may have used them.
+/// The amount by which the version of the partition assignment (layout) jumps after a recovery from a lost
+/// Raft majority. The lost voters may have used the skipped versions without this node's knowledge.
 const SKIPPED_LAYOUT_VERSIONS: u64 = 1 << 20;
 
-/// Identifies the latest majority recovery of a membership: the number of recoveries so far, and the node
-/// that ran the last one.
+/// Identifies the cluster's latest recovery from a lost Raft majority. It consists of the number of such
+/// recoveries so far, and the replica ID of the node that ran the last one.
 ///
-/// When two memberships of the same cluster meet, the higher generation wins and the nodes of the other
-/// membership stop. One cluster therefore remains even if a majority that was declared lost returns, or if
-/// both sides of a network partition run a recovery.
+/// A recovery can split the cluster into two groups with different memberships. This happens if the voters
+/// that were declared lost return, or if both sides of a network partition run a recovery. When the groups
+/// reconnect, the group with the higher value continues, and the nodes of the other group stop.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RecoveryGeneration(u64);
 
 impl RecoveryGeneration {
-    /// Returns the recovery generation that `epoch` belongs to.
+    /// Extracts the recovery generation from the high bits of `epoch`, which is the version number of a
+    /// membership.
     #[must_use]
     pub fn of_epoch(epoch: u64) -> Self {
         Self(epoch >> EPOCH_COUNTER_BITS)
     }
 
-    /// Returns the generation that results when `replica` runs a recovery.
+    /// Returns the next recovery generation, for a recovery from a lost Raft majority that runs on the node
+    /// `replica`.
     fn after_recovery_by(self, replica: ReplicaId) -> Self {
         Self((((self.0 >> REPLICA_ID_BITS) + 1) << REPLICA_ID_BITS) | u64::from(replica.0))
     }
 
-    /// Returns the first epoch of this generation, which is higher than every epoch of an earlier generation.
+    /// Returns the membership version (epoch) at which this recovery generation starts. It is higher than
+    /// every version from before the recovery.
     fn first_epoch(self) -> u64 {
         self.0 << EPOCH_COUNTER_BITS
     }
 }
 
 impl ClusterState {
-    /// Returns the state after `survivor` has run a majority recovery that permanently removes the `lost`
-    /// nodes.
+    /// Returns the cluster state after the node `survivor` has recovered the cluster from the loss of its
+    /// Raft majority. The `lost` nodes are permanently removed.
     ///
     /// # Errors
     /// Fails if one of the nodes is not a member.

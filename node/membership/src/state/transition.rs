@@ -14,15 +14,17 @@ use sojourn_model::session::ReplicaId;
 use super::ClusterState;
 use crate::{ChangeOutcome, NodeState, Refusal};
 
-/// The layout that keeps serving requests while nodes sync the data for a newer layout.
+/// The previous assignment of partitions to nodes (layout), which keeps serving requests during rebalancing,
+/// until the nodes have copied the data for the new assignment.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServingLayout {
-    /// The version of the serving layout.
+    /// The version number of the partition assignment that is still serving requests.
     pub version: u64,
-    /// The nodes that the serving layout was computed from. Nodes that have since been removed no longer
-    /// serve.
+    /// The nodes from which this partition assignment was computed. The list includes nodes that have been
+    /// removed since then, although they no longer serve requests.
     pub nodes: Vec<LayoutNode>,
-    /// The nodes that have finished syncing the newest layout.
+    /// The nodes that have finished copying the data of the partitions that they will store after the
+    /// rebalancing.
     pub synced: BTreeSet<ReplicaId>,
 }
 
@@ -35,14 +37,15 @@ impl ClusterState {
         self.nodes.get(&replica).is_none_or(|node| node.state == NodeState::Removed)
     }
 
-    /// Returns the nodes in the serving layout that have since been removed.
+    /// Returns the removed nodes that are still listed in the partition assignment that serves requests
+    /// during rebalancing. The set is empty if no rebalancing is in progress.
     pub(super) fn removed_serving_nodes(&self) -> BTreeSet<ReplicaId> {
         let nodes = self.serving.iter().flat_map(|serving| &serving.nodes).map(|node| node.replica);
         nodes.filter(|replica| self.is_removed(*replica)).collect()
     }
 
-    /// Starts or restarts rebalancing after the active nodes changed or a serving node was removed. `before`
-    /// lists the nodes that were active before the change.
+    /// Starts or restarts rebalancing, after the set of active nodes has changed or a node that still serves
+    /// partitions was removed. `before` lists the nodes that were active before the change.
     pub(super) fn begin_rebalancing(&mut self, before: Vec<LayoutNode>) {
         // If rebalancing is already in progress, the same old layout keeps serving, but the sync reports are
         // discarded.
@@ -61,7 +64,8 @@ impl ClusterState {
         self.serving = Some(serving);
     }
 
-    /// Switches to the newest layout if every node has finished syncing it.
+    /// Ends the rebalancing and switches to the new partition assignment, if every node has finished copying
+    /// the data of its new partitions.
     pub(super) fn finish_rebalancing_if_synced(&mut self) {
         if self.serving.is_some() && self.layout().next.is_some_and(|next| next.unsynced.is_empty()) {
             self.serving = None;

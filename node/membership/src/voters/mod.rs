@@ -8,11 +8,12 @@ use sojourn_model::session::ReplicaId;
 
 use super::{Node, NodeState};
 
-/// Chooses the Raft voters from the active nodes: an odd number, at most `voters_max`, spread as evenly as
-/// possible over regions and zones.
+/// Chooses the Raft voters from the active nodes. The number of voters is odd and at most `voters_max`, and
+/// they are spread as evenly as possible over regions and availability zones.
 ///
-/// Regions are visited round-robin, oldest first, and so are the zones within a region. A new node therefore
-/// displaces at most one voter, and only to improve the spread. Returns an empty set if no node is active.
+/// Voters are picked from each region in turn, and within a region from each zone in turn. Nodes that joined
+/// earlier are preferred. A new node therefore displaces at most one voter, and only to improve the spread.
+/// Returns an empty set if no node is active.
 #[must_use]
 pub fn desired_voters(nodes: &BTreeMap<ReplicaId, Node>, voters_max: u32) -> BTreeSet<ReplicaId> {
     let mut regions: BTreeMap<&str, Vec<(usize, ReplicaId)>> = BTreeMap::new();
@@ -35,8 +36,8 @@ pub fn desired_voters(nodes: &BTreeMap<ReplicaId, Node>, voters_max: u32) -> BTr
     round_robin.map(|(_, replica)| *replica).take(voter_count(active, voters_max)).collect()
 }
 
-/// Returns the largest odd number that does not exceed `active`, `voters_max` or 7. Returns 0 if no node is
-/// active.
+/// Returns the number of Raft voters for a cluster with `active` active nodes. This is the largest odd number
+/// that does not exceed `active`, `voters_max` or 7, or 0 if no node is active.
 fn voter_count(active: usize, voters_max: u32) -> usize {
     let allowed = active.min(usize::try_from(voters_max).unwrap_or(usize::MAX)).min(7);
     match allowed {

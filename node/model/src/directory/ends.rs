@@ -8,30 +8,31 @@ use super::policy::Policy;
 use super::principal::{exempt_session, individually_ended_sessions, logout_ids, principal_name_and_time};
 use crate::session::{Dot, Key, Session};
 
-/// The sessions that were ended by one write to a principal or policy.
+/// The sessions that one write has ended. The write is to the record of a principal (user) or of a namespace
+/// policy.
 #[derive(Clone, PartialEq, Eq)]
 pub struct EndedSessions {
     /// The principal whose sessions ended. Empty for a namespace logout, which affects all principals.
     pub principal: Arc<str>,
-    /// The time of the write according to its origin's clock, in milliseconds since the Unix epoch.
+    /// The time of the write according to the node that accepted it, in milliseconds since the Unix epoch.
     pub at_ms: u64,
-    /// Set if the write was a global logout or a namespace logout.
+    /// The logout of all sessions of the principal or namespace, or `None` if the write ended only individual
+    /// sessions.
     pub everywhere: Option<GlobalLogout>,
-    /// The sessions that were ended individually, each with the reason.
+    /// The keys of the sessions that were ended individually, each with the reason.
     pub by_name: Vec<(Key, Arc<str>)>,
 }
 
 /// A logout that ends all sessions of a principal or namespace, optionally except one.
 #[derive(Clone, PartialEq, Eq)]
 pub struct GlobalLogout {
-    /// The session that is exempt from the logout, if any.
+    /// The key of the session that stays logged in, if any.
     pub kept: Option<Key>,
 }
 
-/// Returns the sessions that were ended by the write `dot`, given the write's fragment of a principal or
-/// policy record.
+/// Returns the sessions that the write with the ID `dot` ended, or `None` if it ended no sessions.
 ///
-/// Returns `None` if the write ended no sessions.
+/// `fragment` is the change that the write made to a principal's or policy's record.
 #[must_use]
 pub fn ended_sessions(fragment: &Session, dot: Dot) -> Option<EndedSessions> {
     let body = fragment.body()?;

@@ -16,7 +16,7 @@ use crate::session::Key;
 pub struct SessionListEntry {
     /// The login time, in milliseconds since the Unix epoch.
     pub login_ms: u64,
-    /// The session key.
+    /// The session key: the hash of the namespace and session ID, under which the session is stored.
     pub key: Key,
     /// The session's absolute deadline, in milliseconds since the Unix epoch.
     pub deadline_ms: u64,
@@ -41,11 +41,11 @@ const HEADER_BYTES: usize = 8 + 16 + 8;
 /// The fixed-size fields of a [`SessionListEntry`], which can be decoded without allocating.
 #[derive(Clone, Copy)]
 pub struct SessionListEntryHeader {
-    /// When the session logged in, in milliseconds since the Unix epoch.
+    /// The login time, in milliseconds since the Unix epoch.
     pub login_ms: u64,
-    /// The session's key.
+    /// The session key: the hash of the namespace and session ID, under which the session is stored.
     pub key: Key,
-    /// When the session ends at the latest, in milliseconds since the Unix epoch.
+    /// The time at which the session expires even if it is in use, in milliseconds since the Unix epoch.
     pub deadline_ms: u64,
 }
 

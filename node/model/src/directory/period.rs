@@ -15,22 +15,27 @@ use crate::session::limits::TIMEOUT_MS_CEILING;
 use crate::session::retention::is_open_ended;
 use crate::session::{Key, SessionView};
 
-/// The length of the period that one principal record covers, in milliseconds.
+/// The length of the time period that one record of a principal covers, in milliseconds. A principal's logins
+/// and logouts are split into one record per period, so that old data expires.
 pub const PERIOD_MS: u64 = TIMEOUT_MS_CEILING;
 
 /// A generous upper bound on how far a writer's clock can be ahead of a reader's, in milliseconds.
 const CLOCK_SKEW_MS_MAX: u64 = 60_000;
 
+/// The label that distinguishes the keys of principal records from other keys in the global partition.
 const RECORD_KIND: &str = "principal";
 
-/// Returns whether a session must be listed in its principal's current record: it is open-ended, and was last
-/// used in an earlier period.
+/// Returns whether a session must be added again to its principal's session list.
+///
+/// The list starts empty in each period of `PERIOD_MS`. A session without an absolute timeout can outlive its
+/// entry, so it is listed again on its first use in a new period.
 pub fn needs_relisting(view: &SessionView<'_>, now_ms: u64) -> bool {
     view.last_seen_ms() / PERIOD_MS < now_ms / PERIOD_MS
         && is_open_ended(view.created().wall_ms(), view.absolute_deadline_ms())
 }
 
-/// Identifies a principal, and derives the keys of its per-period records.
+/// Identifies a principal (user), and derives the keys of its records. A principal has one record per time
+/// period.
 #[derive(Clone, Copy)]
 pub struct PrincipalLocator<'a> {
     /// The cluster secret from which record keys are derived.
@@ -52,7 +57,8 @@ impl PrincipalLocator<'_> {
         (self.key_for_period(period), (period + 2).saturating_mul(PERIOD_MS))
     }
 
-    /// Returns the keys of the records that can affect sessions that are live at `now_ms`, oldest first.
+    /// Returns the keys of the principal's records that must be read to validate a session at `now_ms`,
+    /// oldest first.
     pub fn record_keys(self, now_ms: u64) -> impl Iterator<Item = Key> {
         let first = now_ms.saturating_sub(PERIOD_MS) / PERIOD_MS;
         // A writer whose clock is ahead may already be writing to the next period's record.

@@ -56,8 +56,8 @@ pub fn counter_and_set_writes(session: &Session, mut entries: Vec<(Dot, Session)
     writes
 }
 
-/// Returns the name of each counter in a fragment that `origin` has contributed to, with that origin's
-/// running total.
+/// Returns the name of each counter in `body` that `origin` has changed, with the net amount that `origin`
+/// has added so far.
 fn origin_totals(body: &Body, origin: Origin) -> impl Iterator<Item = (&Name, i128)> {
     let share = move |counter: &Counter| counter.shares().find(|share| share.origin == origin);
     body.counters.iter().filter_map(move |(name, counter)| Some((name, share(counter)?.net_amount())))

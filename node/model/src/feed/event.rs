@@ -9,7 +9,7 @@ use crate::session::{AuthBlock, Body, Dot, Members, Name, Register, Session, Ses
 /// A change feed event: what one write did to a session, and when.
 #[derive(Clone, PartialEq, Eq)]
 pub struct WriteEvent {
-    /// The time of the write according to its origin's clock, in milliseconds since the Unix epoch.
+    /// The time of the write according to the node that accepted it, in milliseconds since the Unix epoch.
     ///
     /// It is 0 if the write changed only counters and sets, which have no timestamps.
     pub at_ms: u64,
@@ -28,7 +28,7 @@ pub enum WriteEventKind {
     Rotated {
         /// Whether the old ID became invalid immediately.
         without_grace: bool,
-        /// The content changes that the same write made.
+        /// The content changes that were applied together with the rotation.
         changed: ContentChanges,
     },
     /// A request used a session ID that a rotation had invalidated.
@@ -64,9 +64,11 @@ pub struct SetChange {
     pub removed: Vec<Bytes>,
 }
 
-/// Derives the change feed event for the write `dot` from its fragment.
+/// Derives the change feed event for the write with the ID `dot`. `fragment` is the change that the write
+/// made.
 ///
-/// Returns `None` for a touch, and for a lapse, because the feed finds expiries by time instead.
+/// Returns `None` if the write only extended the idle deadline. Also returns `None` if it dropped an idle
+/// session's content, because the feed reports expiries from the sessions' deadlines instead.
 #[must_use]
 pub fn derive_event(fragment: &Session, dot: Dot) -> Option<WriteEvent> {
     let body = match &fragment.root {
@@ -94,7 +96,8 @@ pub fn derive_event(fragment: &Session, dot: Dot) -> Option<WriteEvent> {
     (changed != ContentChanges::default()).then_some(WriteEvent { at_ms: hlc >> 16, happened })
 }
 
-/// Returns the changes that the write `dot` made, and their highest HLC timestamp (0 if none has one).
+/// Returns the changes that the write with the ID `dot` made, and their highest hybrid logical clock
+/// timestamp (0 if none has one).
 fn extract_changes(body: &Body, dot: Dot) -> (ContentChanges, u64) {
     let mut changed = ContentChanges::default();
     let mut newest_hlc = 0;
@@ -113,7 +116,7 @@ fn extract_changes(body: &Body, dot: Dot) -> (ContentChanges, u64) {
     (changed, newest_hlc)
 }
 
-/// Returns the HLC timestamp and value of the write `dot`, if the register contains it.
+/// Returns the timestamp and value of the write with the ID `dot`, if the register contains that write.
 fn find_write<T: Clone>(register: &Register<T>, dot: Dot) -> Option<(u64, Option<T>)> {
     let write = register.writes().iter().find(|write| write.dot == dot)?;
     Some((write.hlc, write.value.clone()))

@@ -3,12 +3,13 @@
 use super::ExpiryFrontier;
 use crate::session::{Key, SessionView};
 
-/// Whether the current scan of the change feed should report a session as expired.
+/// Whether the change feed's periodic scan for expired sessions should report a given session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ExpiryStatus {
-    /// The session expired within the scanned range, at this position. Report it now.
+    /// The session has expired since the previous scan, and must be reported now. The value is its position
+    /// in expiry order.
     Now(ExpiryFrontier),
-    /// The session will expire after the scanned range, unless it is touched first.
+    /// The session is not due in this scan. It expires later, unless it is used again first.
     Later {
         /// The expiry time, in milliseconds since the Unix epoch.
         expires_at_ms: u64,
@@ -17,10 +18,11 @@ pub enum ExpiryStatus {
     Never,
 }
 
-/// Checks whether a session expired after `reported` and no later than `until`.
+/// Checks whether a session expired after the position `reported`, which earlier scans have reached, and no
+/// later than `until`.
 ///
-/// `reported` is the position up to which expiries were already reported. For a partial record, only the
-/// absolute deadline is used, because the last touch is unknown.
+/// If this replica has only part of the session, the time of its last use is unknown, so only the absolute
+/// deadline is checked.
 #[must_use]
 pub fn expiry_status(
     key: Key,

@@ -20,7 +20,7 @@ pub enum WriteKind {
     RemoveAttribute,
     /// The login was replaced.
     Login,
-    /// An origin added to or subtracted from a counter.
+    /// A node added to or subtracted from a counter.
     Counter,
     /// Members were added to or removed from a set.
     Set,
@@ -36,7 +36,7 @@ pub enum WriteKind {
     Revoke,
     /// The session's content was dropped after its idle timeout.
     Lapse,
-    /// The session was ended through its principal, for example by a global logout.
+    /// A write to the principal's record, such as a global logout, ended the session.
     EndByPrincipal,
 }
 
@@ -53,8 +53,8 @@ pub enum Verdict {
     HoldsLowerPrivilege,
     /// The login won because it is the earliest of the concurrent logins with the same assurance level.
     HoldsFirstLogin,
-    /// The rotation won because it is, or follows, a rotation without a grace period that the concurrent
-    /// rotations had not seen.
+    /// The rotation won because it is, or builds on, a rotation without a grace period (such as a login) that
+    /// its concurrent rivals had not seen.
     HoldsWithoutGrace,
     /// The rotation lost to a concurrent rotation without a grace period.
     LostToRotationWithoutGrace,
@@ -66,9 +66,11 @@ pub enum Verdict {
     LostHigherPrivilege,
     /// The login lost to an earlier concurrent login with the same assurance level.
     LostLaterLogin,
-    /// The write is combined with others of its kind and cannot conflict, as in a counter or set.
+    /// The write is in effect together with all concurrent writes, because it cannot conflict. Counter
+    /// increments and set changes are examples.
     Counts,
-    /// The write was discarded because the session was revoked or has lapsed.
+    /// The write was discarded because the session was revoked, or its content was dropped after the idle
+    /// timeout.
     LostToEnd,
     /// The write was in effect until a later write overwrote it.
     Replaced,
@@ -96,19 +98,19 @@ pub struct KnownWrite {
     /// The name of the attribute, counter or set, or the reason for ending the session. Empty for other kinds
     /// of write.
     pub name: Arc<str>,
-    /// The origin that accepted the write, if known.
+    /// The node that accepted the write, with its incarnation (restart number), if known.
     pub origin: Option<Origin>,
-    /// The write's sequence number at its origin, or 0 if unknown.
+    /// The sequence number that the accepting node gave the write, or 0 if unknown.
     pub seq: u64,
     /// The time of the write in milliseconds since the Unix epoch, or 0 if unknown.
     pub at_ms: u64,
     /// Whether the write is in effect, and why.
     pub verdict: Verdict,
-    /// For an attribute, the size of the value in bytes. For a set, the number of members that it contains,
-    /// or that this write changed.
+    /// For an attribute, the size of the value in bytes. For a set, a number of members: those that the write
+    /// changed if it comes from the log, and otherwise those in the set.
     pub size: u64,
-    /// For a counter, the amount that this write added, or the origin's total if the write comes from the
-    /// session's state. `None` if unknown.
+    /// For a counter, the amount that was added, or `None` if unknown. It is one increment if the write comes
+    /// from the log, and otherwise the writing node's running total.
     pub amount: Option<i64>,
 }
 
@@ -143,8 +145,8 @@ pub fn explain(session: &Session) -> Vec<KnownWrite> {
     writes
 }
 
-/// Like [`explain`], for a session that has ended. Also lists the discarded writes in `before`, the session's
-/// last live state.
+/// Lists the writes of an ended session like [`explain`], and adds the discarded writes from `before`, the
+/// session's last live state.
 #[must_use]
 pub fn explain_ended(ended: &Session, before: &Session) -> Vec<KnownWrite> {
     let mut writes = explain(ended);
@@ -157,8 +159,8 @@ pub fn explain_ended(ended: &Session, before: &Session) -> Vec<KnownWrite> {
     writes
 }
 
-/// Returns a synthetic write for a session that was ended through its principal. The session's own record has
-/// no trace of that event.
+/// Returns a synthetic write that shows that a session was ended through its principal's record, as by a
+/// global logout. The session's own record has no trace of that event.
 #[must_use]
 pub fn end_by_principal(reason: &str) -> KnownWrite {
     KnownWrite {

@@ -2,7 +2,7 @@
 
 use crate::session::Key;
 
-/// The position up to which all expiries have been reported.
+/// The position up to which the change feed has reported all expired sessions.
 ///
 /// Positions are ordered by expiry time and then by session key, so no two sessions have the same position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

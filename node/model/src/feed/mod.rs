@@ -1,7 +1,7 @@
 //! The change feed's logic: derives events from log entries, and tracks each reader's position.
 //!
-//! `api/feed` reads the log and the records, and leaves all decisions to the functions here. They depend only
-//! on a fragment, a session state and the time.
+//! The gRPC front end's `feed` module reads the log and the records, and leaves all decisions to the
+//! functions here. They depend only on a fragment, a session state and the time.
 //!
 //! This module is pure: it uses no clock, randomness or I/O.
 

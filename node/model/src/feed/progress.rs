@@ -2,7 +2,8 @@
 
 use crate::session::{Dot, Origin, RetiredOrigins, VersionVector};
 
-/// The maximum number of skipped sequence number ranges to remember. The oldest range is dropped first.
+/// The maximum number of gaps (skipped ranges of sequence numbers) that a reader remembers. When the list is
+/// full, its first gap is dropped.
 const GAPS_MAX: usize = 64;
 
 /// Whether a log entry should be delivered to a change feed reader.
@@ -12,24 +13,27 @@ pub enum DeliveryDecision {
     Next,
     /// The entry was already delivered.
     Known,
-    /// An earlier entry from the same origin must be delivered first. That entry is missing, or is further
-    /// back in the log.
+    /// The entry cannot be delivered yet, because the reader has not received an earlier entry from the same
+    /// writer.
     Early,
 }
 
-/// A change feed reader's position in one partition: the last delivered sequence number of each origin.
+/// A change feed reader's position in one partition: the last sequence number that was delivered from each
+/// origin (one run of a writing node).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReaderProgress {
     vector: VersionVector,
-    /// The retired origins that the reader has finished with. `vector` omits them.
+    /// The retired origins (past runs of nodes, whose writes every replica has) that the reader has finished
+    /// with. `delivered_vector` omits them.
     retired: RetiredOrigins,
-    /// Inclusive ranges of sequence numbers that were skipped because the log had no entry for them. A valid
-    /// copy of a rejected entry may still arrive later.
+    /// The inclusive ranges of sequence numbers that were skipped because the log had no entry for them. They
+    /// are remembered because an entry that was rejected as invalid may still arrive in a valid copy.
     gaps: Vec<(Origin, u64, u64)>,
 }
 
 impl ReaderProgress {
-    /// Creates a position that resumes after the writes in `vector` and those of the `retired` origins.
+    /// Creates a position that resumes after the writes in `vector`, and after all writes of the origins in
+    /// `retired`.
     #[must_use]
     pub fn starting_after(mut vector: VersionVector, retired: RetiredOrigins) -> Self {
         if crate::injected_bug!(FeedBeginsTooLate) {
@@ -44,13 +48,14 @@ impl ReaderProgress {
         &self.vector
     }
 
-    /// Returns the retired origins that the reader has finished with.
+    /// Returns the retired origins (past runs of nodes, whose writes every replica has) that the reader has
+    /// finished with.
     #[must_use]
     pub fn retired(&self) -> &RetiredOrigins {
         &self.retired
     }
 
-    /// Returns whether the reader has passed all writes in `wanted`.
+    /// Returns whether every write in `wanted` was already delivered or skipped.
     #[must_use]
     pub fn covers(&self, wanted: &VersionVector) -> bool {
         let is_delivered = |(origin, seq): (&Origin, &u64)| {
@@ -59,8 +64,8 @@ impl ReaderProgress {
         wanted.dots.iter().all(is_delivered)
     }
 
-    /// Stops tracking the retired origins in `floors`. Returns `false` if some of their entries were never
-    /// delivered.
+    /// Stops tracking the origins in `floors`, which are past runs of nodes whose writes every replica has.
+    /// Returns `false` if some of their entries were never delivered.
     pub fn retire(&mut self, floors: &RetiredOrigins) -> bool {
         let is_complete = self.retired.agrees_with_proposal(&self.vector, floors);
         self.retired.merge(floors);
@@ -87,8 +92,8 @@ impl ReaderProgress {
         }
     }
 
-    /// Advances to an entry that was read from the log during catch-up. Returns `false` if the reader has
-    /// already passed it.
+    /// Advances the position to an entry that was read back from the log. Returns `false` if the reader has
+    /// already passed that entry.
     ///
     /// Any sequence numbers that this skips have no log entry, and are remembered as a gap.
     pub fn advance_to(&mut self, dot: Dot) -> bool {

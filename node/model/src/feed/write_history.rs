@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use super::explain::{KnownWrite, Verdict, explain_attribute_write, explain_login, explain_rotation};
 use crate::session::{AuthBlock, Body, Dot, Name, Register, Rotation, Session, Value, Write};
 
-/// All known writes to one register, by dot.
+/// All known writes to one register (an attribute, the login or the session ID), indexed by write ID.
 struct RegisterHistory<T>(BTreeMap<Dot, Write<T>>);
 
 impl<T> Default for RegisterHistory<T> {
@@ -20,7 +20,7 @@ impl<T> Default for RegisterHistory<T> {
     }
 }
 
-/// All register writes found in a session's log entries and states.
+/// All writes to a session's attributes, login and ID that were found in its log entries and states.
 #[derive(Default)]
 struct SessionHistory {
     attributes: BTreeMap<Name, RegisterHistory<Value>>,
@@ -28,7 +28,8 @@ struct SessionHistory {
     rotations: RegisterHistory<Rotation>,
 }
 
-/// Returns the register writes in the log `entries` that are not already in `known`, each with its verdict.
+/// Returns the attribute writes, logins and ID rotations in the log `entries` that are not already in
+/// `known`. Each one says whether it is in effect, and why.
 ///
 /// `known` lists the writes that are visible in the session's state. If the session has ended, `before` is
 /// its last live state.
@@ -77,7 +78,8 @@ impl<T: Clone + PartialEq> RegisterHistory<T> {
         self.0.extend(register.writes().iter().map(|write| (write.dot, write.clone())));
     }
 
-    /// Returns each write with its verdict. `explain` gives the verdict of a write within one register.
+    /// Returns each write with its verdict, which says whether it won, lost or was overwritten. `explain`
+    /// computes the verdict of a write within one register.
     fn explain_writes(
         &self,
         has_ended: bool,

@@ -33,8 +33,8 @@ pub struct Layout {
     pub partition_count: u32,
     /// The maximum number of replicas that a partition has in each region.
     pub replicas_per_region: u32,
-    /// The replicas that serve reads and coordinate writes, indexed by partition. The last element is the
-    /// global partition.
+    /// The replicas that serve reads and coordinate writes, indexed by partition. The last element is for the
+    /// global partition, which every node stores.
     pub partitions: Vec<RegionReplicas>,
     /// The layout that takes over once its new replicas have synced. `None` unless rebalancing is in
     /// progress.
@@ -48,7 +48,7 @@ pub struct NextLayout {
     pub version: u64,
     /// The replicas that will serve, indexed by partition.
     pub partitions: Vec<RegionReplicas>,
-    /// The nodes that have not yet reported that they have synced their partitions.
+    /// The nodes that have not yet reported that they have copied the data of their partitions.
     pub unsynced: BTreeSet<ReplicaId>,
     /// The union of the current and next replicas, indexed by partition.
     write_replicas: Vec<RegionReplicas>,
@@ -102,7 +102,7 @@ impl Layout {
         self
     }
 
-    /// Removes the nodes that `fenced` selects from the serving replicas.
+    /// Removes every node for which `fenced` returns `true` from the serving replicas.
     pub fn fence(&mut self, fenced: impl Fn(ReplicaId) -> bool) {
         for replicas in self.partitions.iter_mut().flat_map(BTreeMap::values_mut) {
             replicas.retain(|replica| !fenced(*replica));
@@ -112,10 +112,10 @@ impl Layout {
         }
     }
 
-    /// Returns the partitions that `node` must sync before the next layout can take over.
+    /// Returns the partitions whose data `node` must copy before the next layout can take over.
     ///
-    /// Each partition maps to the replica groups that the node may sync from. A majority of any one group is
-    /// enough. The result is empty if the node has nothing left to sync.
+    /// Each partition maps to the replica groups that the node may copy from. Copying from a majority of any
+    /// one group is enough. The result is empty if the node has nothing left to copy.
     #[must_use]
     pub fn partitions_to_sync(
         &self,

@@ -16,8 +16,8 @@ pub struct Move {
     pub leaving: BTreeSet<ReplicaId>,
 }
 
-/// Returns the lowest replica count of any session partition, by region. Regions without replicas are
-/// omitted.
+/// Returns, for each region, the replica count of its least replicated session partition. Regions without
+/// replicas are omitted.
 #[must_use]
 pub fn fewest_replicas(layout: &Layout) -> BTreeMap<String, usize> {
     let mut fewest = BTreeMap::new();

@@ -18,8 +18,8 @@ pub fn majority(replicas: usize) -> usize {
     replicas / 2 + 1
 }
 
-/// Returns the nodes that must sync a partition before it can switch from the `current` to the `next`
-/// replicas.
+/// Returns the nodes that must copy a partition's data before the partition can switch from the `current` to
+/// the `next` replicas.
 pub(super) fn nodes_to_sync(current: &RegionReplicas, next: &RegionReplicas) -> BTreeSet<ReplicaId> {
     let mut nodes = BTreeSet::new();
     if current.values().all(Vec::is_empty) {
@@ -47,12 +47,13 @@ pub(super) fn replica_union(current: &RegionReplicas, next: &RegionReplicas) -> 
     union
 }
 
-/// Returns the replica groups that a node in `region` may sync a partition from.
+/// Returns the replica groups from which a node in `region` may copy a partition.
 ///
 /// If the region already has replicas, the node must use them, because only they are sure to have the writes
-/// that a local quorum acknowledged. A region without replicas has acknowledged nothing. It needs only the
-/// writes that a majority in *each* region acknowledged, so any one region is enough, and an unreachable
-/// region does not block the sync.
+/// that a local quorum acknowledged.
+///
+/// A region without replicas has acknowledged nothing, so it needs only the writes that a majority in *each*
+/// region acknowledged. Any one region has those writes, so an unreachable region does not block the copy.
 pub(super) fn sync_sources(current: &RegionReplicas, region: &str) -> Vec<Vec<ReplicaId>> {
     match current.get(region).filter(|local| !local.is_empty()) {
         Some(local) => vec![local.clone()],

@@ -23,8 +23,8 @@ pub struct AuthBlock {
     pub roles: Vec<Arc<str>>,
     /// The application's secret for protection against cross-site request forgery (CSRF).
     pub csrf_secret: Bytes,
-    /// The principal's revocation vector at the time of the login. A global logout that it does not cover
-    /// ends the session.
+    /// The principal's global logouts that were known at login, as a version vector. Any global logout that
+    /// is not in this vector ends the session.
     pub epoch_seen: VersionVector,
 }
 
@@ -37,11 +37,11 @@ impl fmt::Debug for AuthBlock {
 
 /// An [`AuthBlock`] that borrows its strings from the encoded record.
 pub struct AuthView<'a> {
-    /// The user who is logged in.
+    /// The application's name for the user or machine. Empty for an anonymous session.
     pub principal: &'a str,
-    /// The authentication level of the login.
+    /// The assurance level. 0 means anonymous, and higher levels mean stronger authentication.
     pub level: u32,
-    /// The authentication methods that the user passed.
+    /// The authentication methods that the principal used, such as a password or a one-time code (RFC 8176).
     pub methods: Vec<&'a str>,
     /// When the user authenticated, in milliseconds since the Unix epoch.
     pub auth_time_ms: u64,
@@ -49,7 +49,7 @@ pub struct AuthView<'a> {
     pub roles: Vec<&'a str>,
     /// The secret for CSRF tokens.
     pub csrf_secret: &'a [u8],
-    /// The principal's global logouts that the login had seen.
+    /// The principal's global logouts that were known at login, as a version vector.
     pub epoch_seen: VersionVector,
 }
 

@@ -6,14 +6,14 @@ use super::{Generation, Stamp};
 
 /// The metadata that is fixed when a session is created.
 ///
-/// Every fragment repeats it, so even a delayed fragment carries the session's deadline. All replicas of a
-/// session should have the same values. A merge still takes the minimum of each field, so that a deadline can
-/// never be extended.
+/// Every replicated change (fragment) includes a copy, so even a delayed change carries the session's
+/// deadline. All replicas of a session should have the same values. If they differ, a merge takes the minimum
+/// of each field, so that a deadline can never be extended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CreationMetadata {
     /// The namespace that the session belongs to.
     pub namespace: Arc<str>,
-    /// The timestamp and origin of the session's creation.
+    /// The timestamp of the session's creation, which also identifies the node that created it.
     pub created: Stamp,
     /// The time at which the session expires even if it is in use, in milliseconds since the Unix epoch.
     pub absolute_deadline_ms: u64,
@@ -21,15 +21,16 @@ pub struct CreationMetadata {
     pub idle_timeout_ms: u64,
     /// The generation of a Redis key, which increases when the key is deleted or recreated.
     pub generation: Generation,
-    /// Two bits that the creator of a generation may set. The Redis front end stores the logout rule here,
-    /// for statistics. Always 0 if the record has no generation.
+    /// The logout rule of a Redis key (whether it may be written again after a delete), encoded in two bits
+    /// and stored for statistics. Always 0 if the record has no generation.
     pub tag: u8,
 }
 
 impl CreationMetadata {
-    /// Merges another copy from the same generation by taking the minimum of each field.
+    /// Merges another replica's copy of the metadata by taking the minimum of each field. Both copies must
+    /// have the same generation.
     ///
-    /// If a Redis key was created twice concurrently, the later creation wins as a whole instead.
+    /// If a Redis key was created twice concurrently, the later creation's metadata wins as a whole instead.
     pub fn merge(&mut self, other: Self) {
         // Regions may create the same key concurrently. The later creation supplies the value, so it also
         // supplies the TTL.

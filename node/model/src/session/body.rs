@@ -12,24 +12,25 @@ use super::rotation::Rotation;
 use super::stamp::Stamp;
 use super::value::{Name, Value};
 
-/// The content of a live session. In a fragment, it contains only what changed.
+/// The content of a live session. In a fragment (the replicated form of one write), it contains only what
+/// changed.
 ///
 /// Each field merges independently. An absent entry means "unknown to this copy", never "removed".
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Body {
-    /// The time of the last touch, in milliseconds since the Unix epoch. A merge keeps the maximum. It is 0
-    /// in a fragment without a touch.
+    /// The time of the session's last use, in milliseconds since the Unix epoch. A merge keeps the later
+    /// time. It is 0 in a change that does not extend the idle deadline.
     pub last_seen_ms: u64,
     /// The idle timeout in milliseconds, if it was changed after the session's creation.
     pub idle_timeout_ms: Register<u64>,
-    /// The timestamp of the earliest lapse, the write that drops an idle session's content. If it is set,
-    /// only `last_seen_ms` remains.
+    /// The timestamp of the earliest write that dropped the content because the session was idle (a lapse).
+    /// If it is set, all other fields except `last_seen_ms` are empty.
     pub lapsed: Option<Stamp>,
-    /// The rotations of the session ID. [`Register::current`] returns the winning one.
+    /// The rotations of the session ID. If several were concurrent, [`Register::winning_rotation`] picks one.
     pub ids: Register<Rotation>,
     /// The latest attempts to use a session ID that a rotation had invalidated.
     pub replays: Replays,
-    /// The session's login. [`Register::lowest_privilege`] returns the winning one.
+    /// The session's login. If several logins were concurrent, [`Register::winning_login`] picks one.
     pub auth: Register<AuthBlock>,
     /// The attributes by name. A removed attribute leaves a tombstone until the session ends.
     pub attributes: BTreeMap<Name, Register<Value>>,
@@ -57,8 +58,8 @@ impl fmt::Debug for Body {
 }
 
 impl Body {
-    /// Returns the body of a lapsed session, which keeps only the time of the last touch and the timestamp of
-    /// the lapse.
+    /// Returns the body of a session whose content was dropped after its idle timeout. It keeps only the time
+    /// of the last use and `lapsed`, the timestamp of the write that dropped the content.
     #[must_use]
     pub fn lapsed(last_seen_ms: u64, lapsed: Stamp) -> Self {
         Self { last_seen_ms, lapsed: Some(lapsed), ..Self::default() }

@@ -6,23 +6,24 @@ use crdts::{CmRDT, CvRDT, Dot, PNCounter, pncounter};
 
 use super::Origin;
 
-/// The maximum total that one origin may add to a counter. The same limit applies to the total that it
-/// subtracts.
+/// The maximum total that one node may add to a counter between restarts. The same limit applies to the total
+/// that it subtracts.
 pub const AMOUNT_MAX: u64 = i64::MAX as u64;
 
-/// The error for a change that would take an origin's total increments or decrements above 2^63 - 1.
+/// The error for a counter change that would take one node's total increments or total decrements above 2^63
+/// - 1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("one node's increments to a counter may total at most {AMOUNT_MAX}, and so may its decrements")]
 pub struct CounterFull;
 
-/// One origin's contribution to a counter.
+/// The contribution to a counter from one origin (one run of a writing node).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Share {
-    /// The origin that made the increments and decrements.
+    /// The node that made the increments and decrements, with its incarnation (restart number).
     pub origin: Origin,
-    /// The total of the origin's increments.
+    /// The sum of this writer's increments.
     pub added: u64,
-    /// The total of the origin's decrements.
+    /// The sum of this writer's decrements.
     pub subtracted: u64,
 }
 
@@ -32,7 +33,7 @@ impl Share {
     }
 }
 
-/// A [`crdts::PNCounter`] that can also list each origin's contribution.
+/// A replicated counter: a [`crdts::PNCounter`] that can also list each writer's contribution.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Counter {
     crdt: PNCounter<Origin>,
@@ -41,9 +42,9 @@ pub struct Counter {
 }
 
 impl Counter {
-    /// Returns the fragment that adds `amount` on behalf of `origin`. A negative amount subtracts.
+    /// Returns the change that adds `amount` on behalf of `origin`. A negative amount subtracts.
     ///
-    /// The fragment contains only the origin's new share. Merge it into the counter to apply it.
+    /// The result contains only that origin's new totals. Merge it into the counter to apply it.
     ///
     /// # Errors
     /// Returns [`CounterFull`] if the origin's total would exceed `AMOUNT_MAX`.
@@ -65,24 +66,25 @@ impl Counter {
         Ok(fragment)
     }
 
-    /// Returns the sum of all shares, clamped to the range of `i64`.
+    /// Returns the sum of all increments and decrements, clamped to the range of `i64`.
     #[must_use]
     pub fn value(&self) -> i64 {
         clamp_to_i64(self.shares().map(|share| share.net_amount()).sum())
     }
 
-    /// Merges another copy into this one, keeping the higher totals of each origin.
+    /// Merges another copy into this one, keeping the higher totals of each writer.
     pub fn merge(&mut self, other: Self) {
         self.crdt.merge(other.crdt);
         self.origins.extend(other.origins);
     }
 
-    /// Returns each origin's share, sorted by origin.
+    /// Returns each writer's contribution to the counter, sorted by the writer's `Origin`.
     pub fn shares(&self) -> impl ExactSizeIterator<Item = Share> + '_ {
         self.origins.iter().map(|&origin| self.share(origin))
     }
 
-    /// Adds the share of an origin that the counter does not have yet. An empty share is ignored.
+    /// Inserts the contribution of a writer that the counter does not have yet. A contribution without
+    /// increments or decrements is ignored.
     pub(crate) fn insert_share(&mut self, share: Share) {
         let Share { origin, added, subtracted } = share;
         for (counter, dir) in [(added, pncounter::Dir::Pos), (subtracted, pncounter::Dir::Neg)] {
@@ -104,7 +106,7 @@ impl Counter {
     }
 }
 
-/// Clamps a sum of shares to the `i64` value that clients see.
+/// Clamps a counter's total to the `i64` value that clients see.
 pub(crate) fn clamp_to_i64(sum: i128) -> i64 {
     i64::try_from(sum).unwrap_or(if sum < 0 { i64::MIN } else { i64::MAX })
 }

@@ -15,10 +15,12 @@ impl fmt::Display for ReplicaId {
     }
 }
 
-/// The identity under which a node accepts writes. Every restart creates a new origin.
+/// The identity under which a node accepts writes: its replica ID and its incarnation. Every restart creates
+/// a new origin.
 ///
-/// After each start, the node increases its incarnation and syncs it to disk before the first write. A crash
-/// may lose unsynced writes that peers already have, but new writes can therefore never reuse their IDs.
+/// On each start, the node increases its incarnation and syncs it to disk before the first write. A crash can
+/// lose unsynced writes that peers already have, and the new incarnation keeps later writes from reusing
+/// their IDs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Origin {
     /// The node's replica ID.
@@ -27,14 +29,16 @@ pub struct Origin {
     pub incarnation: u32,
 }
 
-/// The unique ID of a write within a partition: its origin and sequence number.
+/// The unique ID of a write within a partition: the node that accepted it, and a sequence number.
 ///
-/// The partition is not stored here, because a dot is always accompanied by a session key.
+/// The partition is not stored here, because it can be derived from the session key that always accompanies a
+/// dot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Dot {
-    /// The origin that accepted the write.
+    /// The node that accepted the write, with its incarnation (restart number).
     pub origin: Origin,
-    /// The write's sequence number. Each origin numbers its writes in a partition consecutively from 1.
+    /// The write's sequence number. After each start, a node numbers its writes in each partition
+    /// consecutively from 1.
     pub seq: u64,
 }
 
@@ -51,5 +55,6 @@ impl From<Dot> for VersionVector {
     }
 }
 
-/// A summary of a set of writes: for each origin, the sequence number up to which all writes are included.
+/// A compact summary of a set of writes. For each origin (one run of a writing node), it stores the sequence
+/// number up to which all writes are included.
 pub type VersionVector = crdts::VClock<Origin>;

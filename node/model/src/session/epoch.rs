@@ -5,8 +5,8 @@ use crdts::{CmRDT, CvRDT};
 
 use super::{DecodeError, DecodeLimits, Dot, SessionView, VersionVector};
 
-/// The name of the set in a principal's record that has one member per global logout. The dots of its members
-/// form the principal's revocation vector.
+/// The name of the set in a principal's record that has one member per global logout. The IDs of the writes
+/// that added its members tell which logouts a login has seen.
 pub(crate) const LOGOUTS_SET: &str = "logouts";
 /// The name of the set of a principal's individually ended sessions. Each member is a session key followed by
 /// the reason.
@@ -18,7 +18,7 @@ pub fn ends_any_session(record: &Bytes, limits: &DecodeLimits) -> Result<bool, D
     SessionView::open(record, limits)?.has_any_set(&[ENDED_SET, LOGOUTS_SET])
 }
 
-/// A principal's revocation vector, which covers all of its global logouts so far.
+/// A principal's revocation vector: the version vector that covers all of its global logouts so far.
 ///
 /// A login stores a copy of the vector, and the session is valid only while that copy covers the current
 /// vector. A global logout therefore also ends concurrent logins, and sessions that its writer had not
@@ -29,19 +29,20 @@ pub struct PrincipalEpoch {
 }
 
 impl PrincipalEpoch {
-    /// Creates an epoch from a revocation vector.
+    /// Wraps a version vector that covers a principal's global logouts.
     #[must_use]
     pub fn new(vector: VersionVector) -> Self {
         Self { vector }
     }
 
-    /// Returns the revocation vector, which a new login stores.
+    /// Returns the version vector of the principal's global logouts. A new login stores a copy of it.
     #[must_use]
     pub fn vector(&self) -> &VersionVector {
         &self.vector
     }
 
-    /// Records the global logout `dot`, which ends every session whose login had not seen it.
+    /// Records the global logout with the write ID `dot`, which ends every session whose login had not seen
+    /// that logout.
     pub fn advance(&mut self, dot: Dot) {
         self.vector.apply(dot.into());
     }
@@ -51,8 +52,8 @@ impl PrincipalEpoch {
         self.vector.merge(other.vector);
     }
 
-    /// Returns whether a login that stored `epoch_seen` has seen all global logouts, and is therefore still
-    /// valid.
+    /// Returns whether `epoch_seen`, the logouts that a login had seen, includes all of the principal's
+    /// global logouts. If so, the login is still valid.
     #[must_use]
     pub fn covers(&self, epoch_seen: &VersionVector) -> bool {
         covers(epoch_seen, &self.vector)

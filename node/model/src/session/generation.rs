@@ -11,24 +11,29 @@ use super::hlc::from_wall_ms;
 use super::limits::DAY_MS;
 use super::retention::RETENTION_MS;
 
-/// The interval at which the garbage collection horizon advances, in milliseconds. It is long so that regions
-/// that create the same key concurrently almost always use the same horizon.
+/// The interval at which the garbage collection horizon advances, in milliseconds.
+///
+/// The horizon is a time 60 to 90 days ago, and the lowest epoch that a newly created key can get. The
+/// interval is long so that regions that create the same key concurrently almost always compute the same
+/// horizon.
 const HORIZON_STEP_MS: u64 = 30 * DAY_MS;
 const HORIZON_STEP_HLC: u64 = HORIZON_STEP_MS << 16;
 
 /// The version of a Redis key, which increases when the key is deleted or recreated.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Generation {
-    /// The HLC timestamp of the latest delete that the writer had seen, or of the garbage collection horizon.
+    /// The major part of the generation (the epoch), as a hybrid logical clock timestamp. It is the time of
+    /// the latest delete that the writer had seen, or the garbage collection horizon (60 to 90 days before
+    /// the key's creation) if that is later.
     pub epoch: u64,
-    /// The number of times that the key's content was started afresh within the epoch. It is 0 for the
-    /// tombstone of a delete.
+    /// The minor part of the generation: how many times the key was created or rewritten since `epoch_hlc`
+    /// last changed. It is 0 for the tombstone of a delete.
     pub renewal: u32,
 }
 
 impl Generation {
-    /// The generation of sessions created over gRPC, and of keys stored before data format 6. Such a record
-    /// is never reused.
+    /// The placeholder for records that have no generation: sessions created over gRPC, and Redis keys stored
+    /// before data format 6. Such a record cannot be recreated after a delete.
     pub const NONE: Self = Self { epoch: 0, renewal: 0 };
 
     /// Returns the generation of the tombstone for a delete with the timestamp `hlc`.
@@ -41,7 +46,8 @@ impl Generation {
         Self { epoch: epoch + u64::from(epoch.is_multiple_of(HORIZON_STEP_HLC)), renewal: 0 }
     }
 
-    /// Returns the next generation within the same epoch. It still loses to a concurrent delete.
+    /// Returns the next generation for a key that is rewritten without a delete. Only `renewal_count`
+    /// increases, so a concurrent delete still wins.
     #[must_use]
     pub fn renewed(self) -> Self {
         Self { renewal: self.renewal.saturating_add(1), ..self }
@@ -49,9 +55,10 @@ impl Generation {
 
     /// Returns the generation for a write to a key that does not currently exist.
     ///
-    /// One replica may have garbage-collected the key's last record while another still stores it. The new
-    /// epoch is therefore at least the horizon, which is above the epoch of every collected record, and at
-    /// least 60 days below any recent delete.
+    /// One replica may have garbage-collected the key's last record while another still stores it. To win
+    /// over that record, the result's `epoch_hlc` is at least the garbage collection horizon, a time 60 to 90
+    /// days ago. That time is later than every collected record's `epoch_hlc`, but earlier than any recent
+    /// delete.
     #[must_use]
     pub fn recreated(self, now_ms: u64) -> Self {
         let horizon_ms = now_ms.saturating_sub(RETENTION_MS - HORIZON_STEP_MS);
@@ -67,13 +74,14 @@ impl Generation {
         self.epoch > earlier.epoch && self.horizon_number().is_none()
     }
 
-    /// Returns the epoch as a number of horizon steps, for compact encoding. Returns `None` if a delete set
-    /// the epoch.
+    /// Returns `epoch_hlc` as a multiple of `GC_HORIZON_INTERVAL_HLC`, for compact encoding. Returns `None`
+    /// if it is the timestamp of a delete, which is never such a multiple.
     pub(super) fn horizon_number(self) -> Option<u64> {
         self.epoch.is_multiple_of(HORIZON_STEP_HLC).then_some(self.epoch / HORIZON_STEP_HLC)
     }
 
-    /// Converts a number of horizon steps to an epoch. Returns `None` on overflow.
+    /// Converts the result of `epoch_in_horizon_intervals` back to a value for `epoch_hlc`. Returns `None` on
+    /// overflow.
     pub(super) fn epoch_from_horizon_number(number: u64) -> Option<u64> {
         number.checked_mul(HORIZON_STEP_HLC)
     }

@@ -37,7 +37,7 @@ pub enum Change {
     Revoke,
 }
 
-/// Simulated replicas of one session, with their states and all fragments that they have produced.
+/// Simulated replicas of one session, with their states and all changes (fragments) that they have produced.
 #[derive(Debug)]
 pub struct ReplicaSimulation {
     pub(crate) states: Vec<Session>,
@@ -67,7 +67,7 @@ impl ReplicaSimulation {
         world
     }
 
-    /// Returns the state of every replica, followed by all fragments.
+    /// Returns the state of every replica, followed by every change that the replicas have produced.
     pub fn states_and_fragments(&self) -> Vec<Session> {
         self.states.iter().chain(&self.fragments).cloned().collect()
     }
@@ -97,7 +97,8 @@ impl ReplicaSimulation {
     }
 }
 
-/// Returns the fragment for `change`, or `None` if the session was revoked or a counter would overflow.
+/// Returns the partial session state that replicates `change`, or `None` if the session was revoked or a
+/// counter would overflow.
 fn build_fragment(state: &Session, change: &Change, dot: Dot, hlc: u64) -> Option<Session> {
     let current = state.body()?;
     let mut body = Body::default();
@@ -170,7 +171,8 @@ pub fn any_history() -> impl Strategy<Value = Vec<HistoryEvent>> {
     prop::collection::vec(any_event(any_change()), 0..40)
 }
 
-/// Generates histories without revocations or lapses, which would discard the content under test.
+/// Generates histories in which the session is never revoked or dropped as idle, because either would discard
+/// the content under test.
 pub fn any_live_history() -> impl Strategy<Value = Vec<HistoryEvent>> {
     prop::collection::vec(any_event(any_live_change()), 0..40)
 }

@@ -54,8 +54,9 @@ impl Hlc {
         Ok(())
     }
 
-    /// Resets the clock to `wall_ms` if it is more than `offset_max_ms` ahead, which happens after the wall
-    /// clock was wrong. Peers must have confirmed `wall_ms`.
+    /// Resets the clock to `wall_ms` if it is more than `offset_max_ms` ahead, as it is after a wall clock
+    /// that ran ahead has been corrected. The caller must first have checked `wall_ms` against its peers'
+    /// clocks.
     ///
     /// Peers defer writes with future timestamps, so without the reset they would also defer all later writes
     /// from this node.

@@ -13,7 +13,8 @@ use smallvec::SmallVec;
 pub struct Partition(pub u16);
 
 impl Partition {
-    /// Returns the global partition, which every node stores. It follows the `count` session partitions.
+    /// Returns the global partition, which every node stores. Its number is `count`, the number of session
+    /// partitions.
     #[must_use]
     pub fn global(count: u32) -> Self {
         Self(u16::try_from(count).unwrap_or(u16::MAX))
@@ -46,9 +47,11 @@ impl PartialOrd for Key {
 /// hasher.
 type HashInput = SmallVec<[u8; 128]>;
 
+/// The BLAKE3 context string for hashing the first two bytes of a session key, which select its partition.
 const LOCATOR_CONTEXT: &str = "sojourn 2026-11 session locator v1";
 
-/// The BLAKE3 context key for locators. It is cached because deriving it costs an extra hash.
+/// The BLAKE3 context key for hashing the two bytes of a session key that select its partition. It is cached
+/// because deriving it costs an extra hash.
 static LOCATOR_KEY: LazyLock<ContextKey> = LazyLock::new(|| hash_derive_key_context(LOCATOR_CONTEXT));
 
 /// The first two bytes of every key in the global partition. No session key starts with them.
@@ -72,8 +75,8 @@ impl Key {
         Self(key)
     }
 
-    /// Derives the key of a record in the global partition. `kind` distinguishes different types of record
-    /// that have the same `parts`.
+    /// Derives the key of a record that every node stores, such as a policy. `parts` identify the record, and
+    /// `kind` distinguishes record types that have the same `parts`.
     #[must_use]
     pub fn global(secret: &[u8; 32], kind: &str, parts: &[&str]) -> Self {
         let mut key = [0; 16];

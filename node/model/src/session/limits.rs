@@ -4,8 +4,8 @@ use serde::{Deserialize, Serialize};
 
 /// Limits on sessions, which are checked on every write. All sizes are in bytes.
 ///
-/// They limit what one replica writes. Concurrent writes on several replicas can merge into a larger session,
-/// which [`super::DecodeLimits`] limits in turn.
+/// Each replica checks only its own writes, so concurrent writes on several replicas can merge into a larger
+/// session. [`super::DecodeLimits`] bounds the size of such merged sessions.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct SessionLimits {
@@ -68,8 +68,8 @@ impl Default for SessionLimits {
 }
 
 impl SessionLimits {
-    /// Returns the limits for records in the global partition. They are higher because policies never expire,
-    /// and a principal can have many sessions.
+    /// Returns the limits for policy and principal records, which are stored in the global partition. They
+    /// are higher than for sessions, because policies never expire and a principal can have many sessions.
     #[must_use]
     pub fn global() -> Self {
         const FOREVER_MS: u64 = 1_000 * 365 * DAY_MS;
@@ -113,8 +113,8 @@ pub struct LimitsError {
     pub max: u64,
 }
 
-/// The highest allowed value of `session_bytes_max`. It is a quarter of the default decode limit, which
-/// leaves room for merges.
+/// The highest allowed value of `session_bytes_max`. It is a quarter of the largest record that a node
+/// decodes by default, because merging concurrent writes can enlarge a record.
 const SESSION_BYTES_CEILING: u64 = 1 << 20;
 
 /// The longest timeout that can be configured, in milliseconds (100 days).

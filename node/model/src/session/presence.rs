@@ -20,8 +20,8 @@ pub struct Presence {
 }
 
 impl Presence {
-    /// Returns the member's state after an addition, which is also the fragment to replicate. `dot` must not
-    /// have been used before.
+    /// Returns the member's state after an addition. The result is also the change to replicate. `dot` is the
+    /// ID of the adding write, and must be new.
     #[must_use]
     pub fn add(&self, dot: Dot) -> Self {
         let mut added = self.clone();
@@ -29,7 +29,7 @@ impl Presence {
         added
     }
 
-    /// Returns the member's state after removing all additions seen so far, which is also the fragment to
+    /// Returns the member's state after removing all additions seen so far. The result is also the change to
     /// replicate.
     #[must_use]
     pub fn remove(&self) -> Self {
@@ -60,7 +60,8 @@ impl Presence {
         (read.add_clock, read.rm_clock)
     }
 
-    /// Records the addition `dot`. If `is_active` is false, the addition is recorded as already removed.
+    /// Records an addition of the member by the write with the ID `dot`. If `is_active` is false, the
+    /// addition is recorded as already removed.
     pub(crate) fn record_addition(&mut self, dot: Dot, is_active: bool) {
         // An `Add` without members advances only the clock, which is how an ORSWOT represents a removed
         // addition.

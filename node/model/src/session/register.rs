@@ -9,10 +9,10 @@ use super::{Dot, Origin, Stamp, VersionVector};
 pub struct Write<T> {
     /// The unique ID of the write.
     pub dot: Dot,
-    /// The HLC timestamp of the write.
+    /// The write's hybrid logical clock timestamp.
     pub hlc: u64,
-    /// The causal context: the writes from other origins that this write had seen. All earlier writes from
-    /// its own origin are implied.
+    /// The causal context: the writes that this write had seen. It omits the earlier writes of `dot.origin`,
+    /// which are always implied.
     pub seen: VersionVector,
     /// The written value, or `None` for a removal.
     pub value: Option<T>,
@@ -33,12 +33,13 @@ impl<T> Write<T> {
         clock
     }
 
+    /// Returns whether `dot` is the ID of this write, or of a write that this write had seen.
     pub(super) fn covers(&self, dot: Dot) -> bool {
         let last = if dot.origin == self.dot.origin { self.dot.seq } else { self.seen.get(&dot.origin) };
         dot.seq <= last
     }
 
-    /// Returns whether this write causally follows `other`, which means that its clock is strictly greater.
+    /// Returns whether this write was made after seeing `other`, and therefore replaces it.
     fn supersedes(&self, other: &Self) -> bool {
         !other.covers(self.dot)
             && self.covers(other.dot)
@@ -68,8 +69,8 @@ impl<T> Default for Register<T> {
 impl<T: Clone + PartialEq> Register<T> {
     /// Returns the register after a new write that replaces all current writes.
     ///
-    /// The result contains only the new write, so it is also the fragment to replicate. `dot` must be higher
-    /// than every earlier dot of its origin.
+    /// The result contains only the new write, so it is also the change to replicate. `dot` is the new
+    /// write's ID, and its sequence number must be higher than all earlier ones from `dot.origin`.
     #[must_use]
     pub fn write(&self, dot: Dot, hlc: u64, value: Option<T>) -> Self {
         let mut seen = VersionVector::new();
@@ -114,7 +115,7 @@ impl<T: Clone + PartialEq> Register<T> {
 }
 
 impl<T> Register<T> {
-    /// Returns the concurrent writes, sorted by dot.
+    /// Returns the concurrent writes that the register stores, sorted by write ID.
     #[must_use]
     pub fn writes(&self) -> &[Write<T>] {
         &self.writes
@@ -139,8 +140,8 @@ impl<T> Register<T> {
         self.winner().and_then(|write| write.value.as_ref())
     }
 
-    /// Builds a register from its writes. Returns `None` unless they are in canonical order and pairwise
-    /// concurrent.
+    /// Builds a register from its writes. Returns `None` unless they are sorted by write ID, and none of them
+    /// had seen another.
     pub(crate) fn from_writes(writes: Vec<Write<T>>) -> Option<Self> {
         let ascending =
             writes.windows(2).all(|pair| pair[0].canonical_sort_key() < pair[1].canonical_sort_key());

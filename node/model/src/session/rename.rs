@@ -14,8 +14,8 @@ use super::{
     Stamp, VersionVector, Write,
 };
 
-/// The lowest foreign replica ID. IDs from this value up are never assigned to nodes, and identify writers in
-/// other clusters.
+/// The lowest replica ID that is reserved for writers from other clusters, which appear in imported sessions.
+/// IDs from this value up are never assigned to nodes.
 pub const FOREIGN_REPLICA_MIN: u16 = 0x8000;
 
 const FOREIGN_CONTEXT: &str = "sojourn 2026-11 foreign origin v1";
@@ -27,7 +27,8 @@ impl Origin {
         self.replica.0 >= FOREIGN_REPLICA_MIN
     }
 
-    /// Maps an origin from the cluster identified by `lineage` to a foreign origin.
+    /// Maps a writer from another cluster to an origin with a reserved replica ID, so that it cannot be
+    /// confused with a local node. `lineage` identifies the other cluster.
     ///
     /// The mapping is deterministic. An origin that is already foreign stays the same, regardless of which
     /// cluster it was imported from.
@@ -48,8 +49,8 @@ impl Origin {
 }
 
 impl Session {
-    /// Returns this session with `map_origin` applied to all of its origins, or `None` if two origins
-    /// collide.
+    /// Returns this session with `map_origin` applied to every writer that it refers to, or `None` if two
+    /// writers map to the same result.
     #[must_use]
     pub fn with_renamed_origins(mut self, map_origin: &dyn Fn(Origin) -> Origin) -> Option<Self> {
         self.birth.created = rename_in_stamp(self.birth.created, map_origin);

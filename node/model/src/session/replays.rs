@@ -2,37 +2,41 @@
 
 use super::{Dot, ReplicaId, Stamp};
 
-/// The maximum number of replays that a session records. The newest are kept.
+/// The maximum number of replays (attempts to use an invalidated session ID) that a session records. The
+/// newest are kept.
 pub const REPLAYS_MAX: usize = 8;
 
-/// The minimum interval between two replays that one node records for a session, in milliseconds.
+/// The minimum interval at which one node records attempts to use a session's invalidated IDs, in
+/// milliseconds.
 pub const REPLAY_INTERVAL_MS: u64 = 60_000;
 
 /// One attempt to use a session ID that a rotation has invalidated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Replay {
-    /// The HLC timestamp of the attempt.
+    /// The hybrid logical clock timestamp of the attempt.
     pub hlc: u64,
-    /// The write that recorded the attempt.
+    /// The ID of the write that recorded the attempt.
     pub dot: Dot,
 }
 
-/// The newest replays of a session. A merge keeps the newest entries of the union, so replicas converge.
+/// The latest replays of a session, which are attempts to use an ID that a rotation has invalidated. A merge
+/// keeps the newest entries of both copies, so replicas converge.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Replays {
-    /// The recorded replays, oldest first.
+    /// The recorded attempts, oldest first.
     marks: Vec<Replay>,
 }
 
 impl Replays {
-    /// Returns the fragment that records one replay.
+    /// Returns a list with one attempt to use an invalidated session ID. Merge it into a session's list to
+    /// record the attempt.
     #[must_use]
     pub fn mark(dot: Dot, stamp: Stamp) -> Self {
         Self { marks: vec![Replay { hlc: stamp.hlc, dot }] }
     }
 
-    /// Returns whether the rate limit allows `replica` to record another replay at `now_ms`, in milliseconds
-    /// since the Unix epoch.
+    /// Returns whether the rate limit allows `replica` to record another attempt to use an invalidated ID.
+    /// `now_ms` is in milliseconds since the Unix epoch.
     #[must_use]
     pub fn may_record(&self, replica: ReplicaId, now_ms: u64) -> bool {
         let is_fresh = |mark: &&Replay| now_ms.saturating_sub(mark.hlc >> 16) < REPLAY_INTERVAL_MS;
@@ -42,7 +46,7 @@ impl Replays {
         fresh.clone().count() < REPLAYS_MAX && fresh.clone().all(|mark| mark.dot.origin.replica != replica)
     }
 
-    /// Merges another copy into this one, keeping the newest `REPLAYS_MAX` replays.
+    /// Merges another copy into this one, keeping the newest `REPLAYS_MAX` attempts.
     pub fn merge(&mut self, other: Self) {
         if other.marks.is_empty() {
             return;
@@ -54,20 +58,20 @@ impl Replays {
         self.marks.drain(..surplus);
     }
 
-    /// Returns the recorded replays, oldest first.
+    /// Returns the recorded attempts to use an invalidated session ID, oldest first.
     #[must_use]
     pub fn marks(&self) -> &[Replay] {
         &self.marks
     }
 
-    /// Returns whether no replay has been recorded.
+    /// Returns whether no attempt to use an invalidated session ID has been recorded.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.marks.is_empty()
     }
 
-    /// Builds the list from decoded replays. Returns `None` if they are empty, too many, or not in canonical
-    /// order.
+    /// Builds the list from decoded attempts. Returns `None` if there are none, more than `REPLAYS_MAX`, or
+    /// if they are not strictly ascending.
     pub(crate) fn from_marks(marks: Vec<Replay>) -> Option<Self> {
         let ascending = marks.windows(2).all(|pair| pair[0] < pair[1]);
         (ascending && (1..=REPLAYS_MAX).contains(&marks.len())).then_some(Self { marks })

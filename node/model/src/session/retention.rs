@@ -8,14 +8,18 @@
 use super::limits::DAY_MS;
 use super::{Generation, Session, SessionLimits, SessionState};
 
-/// The absolute timeout that marks a session as open-ended, and the idle timeout that marks a key as having no TTL.
+/// The timeout that stands for "no timeout": 100 years, in milliseconds.
+///
+/// As an absolute timeout, it makes a session open-ended, so that it lives for as long as it is used. As an
+/// idle timeout, it means that a Redis key has no TTL.
 pub const OPEN_ENDED_MS: u64 = 100 * 365 * DAY_MS;
 
-/// How long the record of an open-ended session or Redis key is kept after its last touch or revocation, in
-/// milliseconds.
+/// How long the record of a Redis key, or of a session without an absolute timeout, is kept after its last
+/// use or revocation, in milliseconds.
 pub const RETENTION_MS: u64 = 90 * DAY_MS;
 
-/// Returns whether a session's absolute timeout marks it as open-ended.
+/// Returns whether a session is open-ended: its absolute deadline is a century away, so it lives for as long
+/// as it is used.
 ///
 /// The comparison is approximate, because the creation timestamp can be ahead of the wall clock from which
 /// the deadline was computed.
@@ -24,8 +28,8 @@ pub fn is_open_ended(created_ms: u64, absolute_deadline_ms: u64) -> bool {
 }
 
 impl SessionLimits {
-    /// Returns whether these limits allow open-ended sessions. They do not if the maximum absolute timeout is
-    /// below `RETENTION_MS`, or the maximum idle timeout is above it.
+    /// Returns whether these limits allow sessions without an absolute timeout. That requires a maximum
+    /// absolute timeout of at least `RECORD_RETENTION_MS`, and a maximum idle timeout of at most that.
     pub fn allows_open_ended_sessions(&self) -> bool {
         (self.idle_timeout_ms_max..=self.absolute_timeout_ms_max).contains(&RETENTION_MS)
     }

@@ -9,20 +9,25 @@ use std::collections::BTreeMap;
 use super::{Origin, ReplicaId, VersionVector};
 
 impl Origin {
-    /// The placeholder for all retired origins in a version vector. No node has the replica ID 0.
+    /// The placeholder in a version vector for all retired origins, which are past runs of nodes whose writes
+    /// every replica has. It cannot collide with a node, because no node has the replica ID 0.
     pub const RETIRED: Self = Self { replica: ReplicaId(0), incarnation: 0 };
 }
 
-/// The incarnation up to which one node's origins are retired, and the number of their writes.
+/// The past incarnations (runs) of one node that are retired, and the number of their writes. An incarnation
+/// is retired once every replica has all of its writes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RetirementFloor {
-    /// The highest retired incarnation. All lower ones are retired too.
+    /// The node's highest incarnation (restart number) whose writes every replica has. All lower incarnations
+    /// are retired too.
     pub incarnation: u32,
-    /// The total number of log entries that the retired incarnations wrote in the partition.
+    /// The total number of log entries that the node wrote in the partition, up to and including
+    /// `highest_incarnation`.
     pub entries: u64,
 }
 
-/// The retired origins of one partition, stored as one floor per node.
+/// The retired origins of one partition: past runs of nodes whose writes every replica has, and which version
+/// vectors therefore omit.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RetiredOrigins(BTreeMap<ReplicaId, RetirementFloor>);
 
@@ -39,7 +44,8 @@ impl RetiredOrigins {
         self.0.get(&origin.replica).is_some_and(|floor| origin.incarnation <= floor.incarnation)
     }
 
-    /// Returns a node's retirement floor, which is zero if none of its incarnations is retired.
+    /// Returns the incarnation up to which a node is retired, with the number of log entries that this
+    /// covers. Both are 0 if none of its incarnations is retired.
     #[must_use]
     pub fn floor(&self, replica: ReplicaId) -> RetirementFloor {
         self.0.get(&replica).copied().unwrap_or_default()
@@ -52,7 +58,7 @@ impl RetiredOrigins {
         self.0.values().fold(0, |sum, floor| sum.saturating_add(floor.entries))
     }
 
-    /// Merges another copy into this one, keeping the higher floor of each node.
+    /// Merges another copy into this one, keeping the higher retired incarnation of each node.
     pub fn merge(&mut self, other: &Self) {
         for (replica, floor) in &other.0 {
             let existing = self.0.entry(*replica).or_default();
@@ -60,7 +66,7 @@ impl RetiredOrigins {
         }
     }
 
-    /// Removes a node's retirement floor.
+    /// Forgets which incarnations of the node `replica` are retired.
     pub fn remove(&mut self, replica: ReplicaId) {
         self.0.remove(&replica);
     }
@@ -85,8 +91,10 @@ impl RetiredOrigins {
         extended
     }
 
-    /// Returns whether a replica with these floors and the version vector `vector` has exactly the entries
-    /// that `proposed` retires.
+    /// Returns whether a replica can agree to retire the origins in `proposed`, because it has exactly the
+    /// log entries that the proposal counts.
+    ///
+    /// `self` is the replica's current set of retired origins, and `vector` is its version vector.
     #[must_use]
     pub fn agrees_with_proposal(&self, vector: &VersionVector, proposed: &Self) -> bool {
         let local = self.with_retired(vector, |origin| proposed.contains(origin));
@@ -97,7 +105,8 @@ impl RetiredOrigins {
         })
     }
 
-    /// Converts the floors to a version vector, so that they can use the same encodings.
+    /// Represents the retired origins as a version vector, so that the version vector encodings can store
+    /// them.
     #[must_use]
     pub fn to_vector(&self) -> VersionVector {
         let dot = |(replica, floor): (&ReplicaId, &RetirementFloor)| {
@@ -106,7 +115,7 @@ impl RetiredOrigins {
         VersionVector { dots: self.0.iter().map(dot).collect() }
     }
 
-    /// Restores the floors from the result of [`Self::to_vector`].
+    /// Restores the retired origins from the result of [`Self::to_vector`].
     #[must_use]
     pub fn from_vector(vector: &VersionVector) -> Self {
         let dots = vector.dots.iter().filter(|(origin, _)| origin.replica != Origin::RETIRED.replica);

@@ -7,7 +7,7 @@ use super::{Dot, Stamp};
 /// The tombstone of a revoked session. It wins over all live states, and is permanent.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Revocation {
-    /// The timestamp and origin of the revoking write.
+    /// The timestamp of the revoking write, which also identifies the node that accepted it.
     pub stamp: Stamp,
     /// The sequence number of the revoking write. Any replica that has that write also has this revocation.
     pub seq: u64,
@@ -16,7 +16,7 @@ pub struct Revocation {
 }
 
 impl Revocation {
-    /// Returns the dot of the write that revoked the session.
+    /// Returns the unique ID of the write that revoked the session.
     #[must_use]
     pub fn dot(&self) -> Dot {
         Dot { origin: self.stamp.origin, seq: self.seq }

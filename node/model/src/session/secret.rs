@@ -7,22 +7,24 @@ use std::fmt;
 
 use subtle::ConstantTimeEq;
 
-/// The length of a rotation secret, in bytes.
+/// The length of the secret that a rotation appends to a session's original ID, in bytes.
 pub const SECRET_BYTES: usize = 16;
 
-/// The character between the first ID and the secret in a rotated session ID. A first ID never contains it:
-/// it is not in the base64url alphabet, and adopted IDs must not use it.
+/// The character between the original ID and the secret in a rotated session ID.
+///
+/// An original ID never contains it: generated IDs use the base64url alphabet, and IDs that applications
+/// supply must not use it.
 pub const SEPARATOR: char = '~';
 
-/// Returns whether `id` consists only of visible ASCII characters other than the separator, which is the
-/// highest visible character.
+/// Returns whether every byte of `id` is a visible ASCII character other than `~`, which is reserved for
+/// rotated session IDs.
 pub fn has_only_id_characters(id: &[u8]) -> bool {
     // Unlike `all`, a fold does not exit early, so the compiler can vectorize it.
     id.iter().fold(true, |valid, byte| valid & (b'!'..SEPARATOR as u8).contains(byte))
 }
 
-/// The keyed hash of a rotation secret. Records store only this hash, so a usable ID cannot be recovered from
-/// disks or from traffic between nodes.
+/// The keyed hash of the secret part of a rotated session ID. Records store only this hash, so a usable ID
+/// cannot be recovered from disks or from traffic between nodes.
 #[derive(Clone, Copy, Default, Eq, PartialOrd, Ord, Hash)]
 #[allow(clippy::derived_hash_with_manual_eq, reason = "equal values have equal bytes")]
 pub struct SecretHash(pub [u8; 16]);
@@ -34,16 +36,18 @@ impl PartialEq for SecretHash {
     }
 }
 
-/// The domain separation prefix for hashing a secret. The input of a key hash starts with a namespace or a
-/// length, so it never has this prefix.
+/// The domain separation prefix for hashing a rotated ID's secret. The hash input for a record key starts
+/// with a namespace or a length, so the two kinds of input never collide.
 const SECRET_HASH_DOMAIN: [u8; 2] = [0xff, 1];
 const IDEMPOTENT_SECRET_DOMAIN: [u8; 2] = [0xff, 2];
 
 impl SecretHash {
-    /// The placeholder for a session's first ID, which has no secret.
+    /// The placeholder for a session's original ID, which has no secret part because it was not created by a
+    /// rotation.
     pub const FIRST: Self = Self([0; 16]);
 
-    /// Hashes a rotation secret, bound to the session's namespace and first ID.
+    /// Hashes the secret part of a rotated session ID, together with the session's namespace and its original
+    /// ID, `first_id`.
     #[must_use]
     pub fn derive(
         cluster_secret: &[u8; 32],

@@ -4,13 +4,13 @@ use super::Origin;
 
 /// The timestamp of a write, which decides the winner among concurrent writes.
 ///
-/// Timestamps are totally ordered. They are also unique, because a node does not issue the same `hlc` twice
-/// within one incarnation, unless its clock is rewound after running too far ahead.
+/// Timestamps are totally ordered. They are also unique, because a node never issues the same `hlc` twice
+/// between restarts, unless its clock is rewound after running too far ahead.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Stamp {
     /// The hybrid logical clock value: 48 bits of milliseconds since the Unix epoch, and a 16-bit counter.
     pub hlc: u64,
-    /// The origin of the write, which breaks ties between equal `hlc` values.
+    /// The node that accepted the write, which breaks ties between equal `hlc` values.
     pub origin: Origin,
 }
 

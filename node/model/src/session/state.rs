@@ -19,8 +19,8 @@ use super::stamp::Stamp;
 pub struct Session {
     /// The metadata that was fixed when the session was created.
     pub birth: CreationMetadata,
-    /// Whether this is a full state rather than a fragment. Always true for a session that was revoked or has
-    /// lapsed.
+    /// Whether this is the session's full state, rather than only some changes to it. Always true once the
+    /// session was revoked, or dropped its content after the idle timeout.
     pub complete: bool,
     /// The session's content, or its tombstone if it was revoked.
     pub root: SessionState,
@@ -40,7 +40,7 @@ pub enum SessionState {
 pub enum Liveness {
     /// The session is valid and may be served.
     Live,
-    /// This replica has only fragments of the session, and must fetch the full state first.
+    /// This replica has received changes to the session but not its full state, which it must fetch first.
     Partial,
     /// The session has reached its idle or absolute deadline.
     Expired,
@@ -49,20 +49,22 @@ pub enum Liveness {
 }
 
 impl Session {
-    /// Creates a complete, empty session whose last touch is its creation time.
+    /// Creates the full state of an empty session, whose last use is its creation time.
     #[must_use]
     pub fn new(birth: CreationMetadata) -> Self {
         let body = Body { last_seen_ms: birth.created.wall_ms(), ..Body::default() };
         Self { birth, complete: true, root: SessionState::Live(body) }
     }
 
-    /// Returns a fragment of this session that contains the changes in `body`.
+    /// Returns a fragment: a partial state of this session that contains only the changes in `body`, for
+    /// replication.
     #[must_use]
     pub fn fragment(&self, body: Body) -> Self {
         Self { birth: self.birth.clone(), complete: false, root: SessionState::Live(body) }
     }
 
-    /// Returns this session's tombstone, which is also the fragment to replicate.
+    /// Returns the tombstone that replaces this session when it is revoked. The tombstone is also the change
+    /// to replicate.
     #[must_use]
     pub fn revoked(&self, revocation: Revocation) -> Self {
         let mut birth = self.birth.clone();
@@ -74,10 +76,10 @@ impl Session {
         Self { birth, complete: true, root: SessionState::Revoked(revocation) }
     }
 
-    /// Returns this session's state after a lapse, which drops the content of a session that has been idle
-    /// since `last_seen_ms`. The result is also the fragment to replicate.
+    /// Returns this session without its content, because it has been idle since `last_seen_ms` (a lapse). The
+    /// result is also the change to replicate.
     ///
-    /// The session stays expired even if a later touch arrives. Its expiry time does not change.
+    /// The session stays expired even if a later use is reported. Its expiry time does not change.
     #[must_use]
     pub fn lapsed(&self, last_seen_ms: u64, stamp: Stamp) -> Self {
         let mut birth = self.birth.clone();
@@ -91,16 +93,17 @@ impl Session {
         Self { birth, complete: true, root }
     }
 
-    /// Returns whether the session was revoked or has lapsed, so that its content is permanently gone.
+    /// Returns whether the session's content is permanently gone, because the session was revoked or was
+    /// dropped after its idle timeout.
     #[must_use]
     pub fn has_ended(&self) -> bool {
         self.body().is_none_or(|body| body.lapsed.is_some())
     }
 
-    /// Returns whether an older copy of this session could still be live when this copy has expired or was
-    /// revoked.
+    /// Returns whether merging this ended session into an older copy could end a copy that is still live.
     ///
-    /// If not, both copies have the same timeouts, and the older one expires first.
+    /// That requires a revocation, dropped content, a changed idle timeout or a Redis key. Otherwise, both
+    /// copies have the same timeouts, so the older copy expired first.
     #[must_use]
     pub fn may_end_earlier_copies(&self) -> bool {
         self.birth.generation != Generation::NONE
@@ -135,8 +138,8 @@ impl Session {
         Ok(merged)
     }
 
-    /// Merges a state or fragment of the same session into this one. A higher generation replaces a lower one
-    /// completely.
+    /// Merges another full or partial state of the same session into this one. If a Redis key was deleted or
+    /// recreated, the higher generation replaces the lower one completely.
     pub fn merge(&mut self, other: Self) {
         match other.birth.generation.cmp(&self.birth.generation) {
             Ordering::Less if crate::injected_bug!(MergeIgnoresGenerations) => {}
@@ -181,9 +184,9 @@ impl Session {
         changed.copied().unwrap_or(self.birth.idle_timeout_ms)
     }
 
-    /// Returns when the session expires unless it is touched again, in milliseconds since the Unix epoch.
+    /// Returns when the session expires unless it is used again, in milliseconds since the Unix epoch.
     ///
-    /// For a revoked session, returns the absolute deadline, until which the tombstone must be kept.
+    /// For a revoked session, returns the absolute deadline.
     #[must_use]
     pub fn expires_at_ms(&self) -> u64 {
         match &self.root {
@@ -199,7 +202,8 @@ pub(crate) fn expires_at_ms(absolute_deadline_ms: u64, idle_timeout_ms: u64, las
     absolute_deadline_ms.min(last_seen_ms.saturating_add(idle_timeout_ms))
 }
 
-/// The fields that determine a session's liveness, shared by `Session` and `SessionView`.
+/// The fields that determine whether a session may be served. `Session` and `SessionView` share them, so that
+/// both apply the same rules.
 pub(crate) struct LivenessInputs {
     pub(crate) revoked: bool,
     pub(crate) lapsed: bool,

@@ -39,9 +39,9 @@ impl fmt::Debug for Value {
 /// A [`Value`] that borrows its bytes from the encoded record.
 #[derive(Clone, Copy)]
 pub struct ValueView<'a> {
-    /// How the bytes are to be interpreted.
+    /// The type of the value: raw bytes, text or JSON.
     pub kind: ValueKind,
-    /// The encoded value.
+    /// The content of the value.
     pub bytes: &'a [u8],
     pub(super) record: &'a Bytes,
 }

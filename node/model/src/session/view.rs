@@ -21,12 +21,13 @@ use super::{
 #[derive(Clone)]
 pub struct SessionView<'a> {
     pub(super) header: RecordHeader<'a>,
-    /// The decoder for the remaining content. It starts at the login section, or where that section would be.
+    /// The decoder for the remaining content. It is positioned at the login section, or where that section
+    /// would be if the session has no login.
     pub(super) decoder: Decoder<'a>,
     /// The bit mask of the `Section`s that the record contains.
     pub(super) sections: u8,
     pub(super) last_seen_ms: u64,
-    /// The byte range of the last touch time within the record.
+    /// The byte range in the record at which `last_seen_ms` is encoded.
     pub(super) last_seen_range: Range<usize>,
     optional_metadata: Option<Box<OptionalMetadata>>,
 }
@@ -141,7 +142,7 @@ impl<'a> SessionView<'a> {
         self.header.namespace
     }
 
-    /// Returns the timestamp and origin of the session's creation.
+    /// Returns the timestamp of the session's creation, which also identifies the node that created it.
     #[must_use]
     pub fn created(&self) -> Stamp {
         self.header.created
@@ -153,7 +154,8 @@ impl<'a> SessionView<'a> {
         self.header.generation
     }
 
-    /// Returns the two tag bits in which the Redis front end stores the key's logout rule.
+    /// Returns the logout rule of a Redis key (whether it may be written again after a delete), encoded in
+    /// two bits.
     pub fn tag(&self) -> u8 {
         self.header.tag
     }
@@ -170,15 +172,16 @@ impl<'a> SessionView<'a> {
         self.optional_metadata().idle_timeout_ms.value().copied().unwrap_or(self.header.idle_timeout_ms)
     }
 
-    /// Returns the time of the last known touch in milliseconds since the Unix epoch, or 0 if it is unknown
-    /// or the session was revoked.
+    /// Returns the time of the session's last known use in milliseconds since the Unix epoch, or 0 if it is
+    /// unknown or the session was revoked.
     #[must_use]
     pub fn last_seen_ms(&self) -> u64 {
         self.last_seen_ms
     }
 
-    /// Checks a presented session ID against the session's rotations, like [`Register::check_id`]. A revoked
-    /// session has no rotations left.
+    /// Checks whether a presented session ID is current, in its grace period or replaced, like
+    /// [`Register::check_id`]. A revoked session has no rotations left, so only its original ID is
+    /// recognized.
     #[must_use]
     pub fn check_id(&self, presented: &SecretHash, now_ms: u64) -> IdVerdict {
         self.optional_metadata().rotations.check_id(presented, now_ms)
@@ -196,7 +199,7 @@ impl<'a> SessionView<'a> {
         &self.optional_metadata().replays
     }
 
-    /// Returns whether the record is a full state, rather than only fragments of the session.
+    /// Returns whether the record is the session's full state, rather than only some changes to it.
     #[must_use]
     pub fn is_complete(&self) -> bool {
         self.header.complete
@@ -208,13 +211,14 @@ impl<'a> SessionView<'a> {
         self.optional_metadata().revocation.as_ref()
     }
 
-    /// Returns the timestamp of the write that dropped the idle session's content, if the session has lapsed.
+    /// Returns the timestamp of the write that dropped the session's content after its idle timeout, or
+    /// `None` if there was no such write.
     #[must_use]
     pub fn lapsed(&self) -> Option<Stamp> {
         self.optional_metadata().lapsed
     }
 
-    /// Returns the session without its content, which is enough to evaluate its deadlines.
+    /// Returns the session with only its metadata, which is enough to evaluate its deadlines.
     #[must_use]
     pub fn without_content(&self) -> Session {
         let birth = self.header.to_creation_metadata();
@@ -230,7 +234,8 @@ impl<'a> SessionView<'a> {
         Session { birth, complete: self.header.complete, root }
     }
 
-    /// Returns whether the session was revoked or has lapsed, like [`super::Session::has_ended`].
+    /// Returns whether the session was revoked, or dropped its content after the idle timeout, like
+    /// [`super::Session::has_ended`].
     #[must_use]
     pub fn has_ended(&self) -> bool {
         self.header.revoked || self.optional_metadata().lapsed.is_some()
@@ -258,7 +263,7 @@ impl<'a> SessionView<'a> {
         .liveness_at(now_ms)
     }
 
-    /// Decodes only the winning login. Returns `None` if the session has no login or was revoked.
+    /// Decodes only the login that is in effect. Returns `None` if the session has no login or was revoked.
     ///
     /// # Errors
     /// Returns a [`DecodeError`] if the record is malformed.
@@ -266,8 +271,8 @@ impl<'a> SessionView<'a> {
         Ok(self.take_login()?.map(AuthBlock::from))
     }
 
-    /// Decodes the winning login without copying it. This consumes the login, so later reads of the view do
-    /// not return it.
+    /// Decodes the login that is in effect, without copying its strings. The view advances past the login, so
+    /// later calls return `None`.
     pub fn take_login(&mut self) -> Result<Option<AuthView<'a>>, DecodeError> {
         if !Section::Auth.is_in(self.sections) {
             return Ok(None);
@@ -304,7 +309,8 @@ impl<'a> SessionView<'a> {
     /// Calls `visit` for each of the named attributes, or for all attributes, counters and sets if
     /// `attributes` is empty.
     ///
-    /// Entries of each kind are visited in name order. This consumes them, so it works only once per view.
+    /// Entries of each kind are visited in name order. The view advances past them, so call this method only
+    /// once per view.
     ///
     /// # Errors
     /// Returns a `DecodeError` if the record is malformed, like [`Self::content`].
@@ -457,7 +463,8 @@ impl<'a> SessionView<'a> {
 }
 
 impl<'a> From<&'a super::Body> for Content<'a> {
-    /// Resolves a decoded body to the same content that a `SessionView` of its encoding returns.
+    /// Resolves the conflicts in a decoded `Body`. The result equals the content that a `SessionView` of the
+    /// encoded session returns.
     fn from(body: &'a super::Body) -> Self {
         let present = |members: &Members| -> Vec<Bytes> {
             members.iter().filter(|(_, it)| it.is_present()).map(|(member, _)| member.clone()).collect()

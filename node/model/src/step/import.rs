@@ -7,8 +7,8 @@ use crate::session::{Liveness, Session, SessionState};
 use crate::validate::limits::check_entry_counts;
 use crate::validate::replicated::{LocalWrites, newest_hlc, validate_state};
 
-/// Merges an exported session into the existing state. The fragment is the entire imported state, because
-/// other replicas have no other way to receive its writes.
+/// Merges an exported session into the existing state. The entire imported state is replicated, because other
+/// replicas have no other way to receive its writes.
 ///
 /// Tombstones and expired states are merged too, so that an older export cannot resurrect a session that has
 /// ended in a newer one.

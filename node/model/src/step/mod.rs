@@ -17,21 +17,22 @@ use import::import_session;
 pub use overwrite::{OverwriteOutcome, overwritten_attributes, try_overwrite};
 pub use redis_key::REDIS_DELETE_REASON;
 
-/// A touch is written only if it extends the idle deadline by more than the idle timeout divided by this
-/// number (5%).
+/// The divisor of the idle timeout that gives the smallest deadline extension worth writing. With 20, using a
+/// session causes a write only once 5% of its idle timeout has passed.
 const TOUCH_THRESHOLD_DIVISOR: u64 = 20;
 
-/// The tolerance within which two idle timeouts, or the deadlines that they produce, count as equal, in
-/// milliseconds. Clients recompute the timeout for each request, so it varies slightly.
+/// The largest difference at which a requested idle timeout counts as unchanged, in milliseconds. It also
+/// applies to the resulting deadline. Clients recompute the timeout for each request, so it varies slightly.
 const IDLE_TIMEOUT_TOLERANCE_MS: u64 = 1_000;
 
 /// The maximum error in the idle deadline when an update sets `exact_deadline`, in milliseconds.
 const EXACT_DEADLINE_TOLERANCE_MS: u64 = 500;
 
-/// The inputs that a step needs besides the session and the command: the write's ID and time, and the limits.
+/// The inputs for applying a command, other than the session and the command: the write's ID, the time and
+/// the limits.
 #[derive(Debug, Clone, Copy)]
 pub struct StepContext<'a> {
-    /// The unique ID of the write, shared by all changes in this step.
+    /// The unique ID of the write. All changes that the command makes share it.
     pub dot: Dot,
     /// The write's timestamp, which orders it against concurrent writes.
     pub stamp: Stamp,
@@ -41,8 +42,8 @@ pub struct StepContext<'a> {
     pub shown: SecretHash,
     /// The limits on the session's size and timeouts.
     pub limits: &'a SessionLimits,
-    /// Counts of the entries that were not decoded, if the state is an excerpt. They still count toward the
-    /// limits.
+    /// Counts of the attributes, counters and sets that were skipped because the session was only partially
+    /// decoded. They still count toward the limits.
     pub unread: SkippedCounts,
 }
 
@@ -72,14 +73,14 @@ pub enum StepError {
     /// The presented session ID was replaced by a rotation, and is no longer accepted.
     #[error("session ID was replaced")]
     Rotated,
-    /// The presented session ID was replaced and is in its grace period, during which it cannot be rotated
-    /// again.
+    /// The presented session ID was already replaced by a rotation. During its grace period, it is still
+    /// accepted for other commands, but not for another rotation.
     #[error("session ID was already rotated")]
     AlreadyRotated,
     /// A live session with this ID already exists.
     #[error("session already exists")]
     AlreadyExists,
-    /// This replica has only some fragments of the session.
+    /// This replica has received changes to the session, but not its full state.
     #[error("session is incomplete on this replica")]
     Partial,
     /// The write would make the session exceed a limit.
@@ -95,7 +96,7 @@ pub enum StepError {
     /// A conditional update failed, because an attribute does not have the expected value.
     #[error("expectation {index} is not met")]
     NotAsExpected {
-        /// The zero-based index of the first expectation that failed.
+        /// The zero-based index in `Update::expected` of the first precondition that failed.
         index: usize,
     },
     /// An argument is malformed or out of range.
@@ -143,7 +144,8 @@ fn require_live(state: Option<Session>, ctx: &StepContext<'_>) -> Result<Session
     }
 }
 
-/// Returns the session if the presented ID is its current ID or is in its grace period.
+/// Returns the session if the client presented its current ID, or an old ID that is still in its grace
+/// period.
 fn require_accepted_id(state: Session, ctx: &StepContext<'_>) -> Result<Session, StepError> {
     match check_presented_id(&state, ctx) {
         IdVerdict::Current | IdVerdict::Alias => Ok(state),
@@ -271,7 +273,9 @@ fn touch(mut state: Session, ctx: &StepContext<'_>) -> Result<StepOutput, StepEr
     Ok(StepOutput { state, fragment, reply })
 }
 
-/// Adds the update's touch and new idle timeout to `fragment`, unless they are too small a change to write.
+/// Adds the update's idle deadline extension and new idle timeout to `fragment`, the change to replicate.
+/// Adds nothing if the change is too small to be worth a write.
+///
 /// `current_timeout_ms` is the session's idle timeout before the update.
 fn add_touch_to_fragment(
     fragment: &mut Body,
@@ -291,8 +295,8 @@ fn add_touch_to_fragment(
     }
 }
 
-/// Returns the idle timeout to write with the update's touch, in milliseconds. Returns `None` if the update
-/// does not touch the session, or if the change is too small to write.
+/// Returns the idle timeout to store when the update extends the idle deadline, in milliseconds. Returns
+/// `None` if the update does not extend it, or if the change is too small to be worth a write.
 fn idle_timeout_after_touch_ms(
     last_seen_ms: u64,
     current_timeout_ms: u64,
@@ -367,7 +371,8 @@ fn revocation_reply(revocation: &Revocation) -> Reply {
     Reply::Revoked { revoked_at_ms, reason, dot: revocation.dot() }
 }
 
-/// Builds the fragment that applies `changes` to `body`. All changes share one dot and one timestamp.
+/// Builds the partial body that applies `changes` when it is merged into `body`. All changes share one write
+/// ID and one timestamp.
 fn build_fragment(body: &Body, changes: &Changes, ctx: &StepContext<'_>) -> Result<Body, StepError> {
     check_changes(changes, ctx.limits)?;
     let mut fragment = Body::default();

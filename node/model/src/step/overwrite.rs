@@ -8,15 +8,17 @@ use crate::session::codec::patch::{Patch, PatchTarget};
 use crate::session::{AttributeRef, AttributeRefs, Body, IdVerdict, Liveness, SessionView};
 use crate::validate::limits::{check_attribute, check_encoded_size, check_entry_counts};
 
-/// The result of running an update on the overwrite fast path.
+/// The result of an update that overwrites attributes directly in the encoded record, without decoding the
+/// session.
 pub enum OverwriteOutcome {
     /// The update sets no attribute and does not move the idle deadline.
     Unchanged,
-    /// The patch to apply to the record, which includes the fragment to replicate.
+    /// The byte replacements to apply to the record. The patch also contains the encoded change to replicate.
     Patch(Patch),
 }
 
-/// Returns the attributes that `command` sets, or `None` if it makes other changes or has expectations.
+/// Returns the attributes that `command` sets, or `None` if it makes other changes or has compare-and-set
+/// preconditions.
 pub fn overwritten_attributes(command: &Command) -> Option<AttributeRefs<'_>> {
     let changes = match command {
         Command::Update(update) if update.expected.is_empty() => &update.changes,
@@ -31,8 +33,11 @@ pub fn overwritten_attributes(command: &Command) -> Option<AttributeRefs<'_>> {
     is_overwrite.then(|| set_attributes.iter().map(AttributeRef::from_pair).collect())
 }
 
-/// Computes the same result as [`step`](super::step) for a command that only sets `attributes`. Returns
-/// `None` if a patch is not enough or the command might be rejected, because only `step` decides those cases.
+/// Applies a command that only sets `attributes` by patching the encoded record. The result is the same as
+/// from [`step`](super::step), but faster.
+///
+/// Returns `None` if the record cannot be patched or the command might be rejected. The caller must then use
+/// `step`.
 pub fn try_overwrite(
     view: SessionView<'_>,
     attributes: &[AttributeRef<'_>],

@@ -45,8 +45,8 @@ pub(super) fn apply_key_write(
     }
 }
 
-/// Updates the generation that the writer read. The deadline is not checked again, because the write takes
-/// effect as of that read, when the key was live.
+/// Updates a Redis key, provided that it was not deleted or recreated since the writer read it. The deadline
+/// is not checked again, because the write takes effect as of that read, when the key was live.
 fn update_generation(
     mut state: Session,
     write: &KeyWrite,
@@ -122,8 +122,8 @@ fn build_key_fragment(
 
 /// Returns the idle timeout that makes a key expire `ttl_ms` after `now_ms`.
 ///
-/// The timeout counts from the last touch, which never moves backward. A node with a faster clock may have
-/// set that touch later than `now_ms`, so the difference is subtracted.
+/// The timeout counts from `last_seen_ms`, which never moves backward. A node with a faster clock may have
+/// set it later than `now_ms`, so the difference is subtracted.
 pub(super) fn idle_timeout_for_ttl(ttl_ms: u64, now_ms: u64, last_seen_ms: u64) -> u64 {
     if ttl_ms == OPEN_ENDED_MS { ttl_ms } else { ttl_ms.saturating_sub(last_seen_ms.saturating_sub(now_ms)) }
 }

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 /// The PKCS #8 prefix that precedes the 32-byte seed of an Ed25519 private key (RFC 8410).
 const ED25519_PKCS8_PREFIX: [u8; 16] =
     [0x30, 0x2e, 0x02, 0x01, 0x00, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x04, 0x22, 0x04, 0x20];
-/// The suffix that follows the period number in the key ID of an ES256 key.
+/// The suffix that marks a key ID (`kid`) as belonging to an ES256 key.
 const ES256_SUFFIX: &str = "-es256";
 
 /// The algorithm that is used to sign access tokens.
@@ -29,7 +29,8 @@ pub enum TokenAlgorithm {
     Es256,
 }
 
-/// Identifies one of the signing keys that are derived from a secret.
+/// Identifies one of the signing keys that are derived from a secret. Each secret yields one key per 30-day
+/// period and algorithm.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct SigningKeyId {
     pub(super) period: u64,

@@ -17,11 +17,12 @@ use serde::{Deserialize, Serialize};
 pub use self::keys::TokenAlgorithm;
 use self::keys::{PublicJwk, SigningKeyId};
 
-/// How long each key is used for signing, in milliseconds (30 days).
+/// How long each signing key is used before the next one takes over, in milliseconds (30 days).
 const KEY_PERIOD_MS: u64 = 30 * 24 * 3_600_000;
 /// The `typ` header of JWT access tokens (RFC 9068).
 const ACCESS_TOKEN_TYPE: &str = "at+jwt";
-/// The maximum length of a token, in bytes. Nodes never issue longer tokens.
+/// The maximum length of an access token, in bytes. Nodes never issue longer tokens, so verification rejects
+/// them without parsing.
 const TOKEN_BYTES_MAX: usize = 16 << 10;
 
 /// The claims of an access token. Times are in seconds since the Unix epoch.
@@ -33,24 +34,26 @@ pub struct Claims {
     pub sub: String,
     /// The audience: the service that the token is intended for.
     pub aud: String,
-    /// The time at which the token expires.
+    /// The time at which the token expires, in seconds since the Unix epoch.
     pub exp: u64,
-    /// The time at which the token was issued.
+    /// The time at which the token was issued, in seconds since the Unix epoch.
     pub iat: u64,
     /// The token's unique ID.
     pub jti: String,
     /// The name of the client that requested the token.
     pub client_id: String,
-    /// The session key in hexadecimal, which also identifies the session in the change feed.
+    /// The session key (the hash of the session ID) in hexadecimal. The change feed identifies the session by
+    /// the same value.
     pub sid: String,
     /// The session's namespace.
     pub namespace: String,
-    /// The assurance level of the login.
+    /// The authentication context class: the login's assurance level, which says how strongly the user
+    /// authenticated.
     pub acr: String,
     /// The authentication methods that the principal used.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub amr: Vec<String>,
-    /// The time at which the principal authenticated.
+    /// The time at which the principal authenticated, in seconds since the Unix epoch.
     pub auth_time: u64,
     /// The principal's roles in the session.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -63,7 +66,8 @@ pub struct Claims {
 
 /// Signs and verifies a cluster's access tokens.
 pub struct TokenIssuer {
-    /// The secrets from which keys are derived, each with its name. The first one is used for signing.
+    /// The secrets from which signing keys are derived, each with its name. The first secret is used for
+    /// signing, and all are accepted for verification.
     secrets: Vec<(String, [u8; 32])>,
     /// The algorithm that this node signs with. Verification accepts every supported algorithm.
     algorithm: TokenAlgorithm,
@@ -138,7 +142,8 @@ impl TokenIssuer {
     }
 }
 
-/// Returns the key periods that are accepted at `now_ms`: the previous, the current and the next one.
+/// Returns the numbers of the 30-day periods whose signing keys are accepted at `now_ms`: the previous, the
+/// current and the next period.
 fn accepted_periods(now_ms: u64) -> std::ops::RangeInclusive<u64> {
     let now = now_ms / KEY_PERIOD_MS;
     now.saturating_sub(1)..=now + 1

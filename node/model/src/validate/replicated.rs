@@ -9,30 +9,31 @@
 
 use crate::session::{Dot, Origin, Session, SessionState};
 
-/// The reason why a fragment or state from another node is invalid.
+/// The reason why a session state or change from another node is invalid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidStateError {
     /// The state refers to a write by this node that this node never made.
     #[error("it refers to a write by this node that this node never made")]
     ForgedLocalWrite,
-    /// The entry's fragment refers to a later write from the entry's own origin.
+    /// A log entry refers to a write that its own writer made only after that entry.
     #[error("it refers to a later write from its own origin")]
     RefersToLaterWrite,
-    /// Another node's fragment changes this node's share of a counter.
+    /// A change from another node modifies this node's contribution to a counter.
     #[error("it changes this node's share of a counter")]
     ForgedLocalCounterShare,
 }
 
-/// The writes that this node has made in a partition since startup.
+/// The range of write IDs that this node has assigned in one partition since it started.
 #[derive(Debug, Clone, Copy)]
 pub struct LocalWrites {
-    /// The origin under which this node writes.
+    /// This node's replica ID and current incarnation (restart number).
     pub origin: Origin,
     /// The sequence number of this node's latest write in the partition.
     pub last_seq: u64,
 }
 
-/// Checks that the fragment of a peer's log entry contains no forged writes or counter shares.
+/// Checks that a change from a peer's log entry refers to no writes that cannot exist yet, and does not
+/// modify this node's counter totals.
 pub fn validate_fragment(
     fragment: &Session,
     entry_dot: Dot,
@@ -64,7 +65,8 @@ pub fn validate_state(state: &Session, local_writes: LocalWrites) -> Result<(), 
     if has_matching_dot(state, is_forged) { Err(InvalidStateError::ForgedLocalWrite) } else { Ok(()) }
 }
 
-/// Returns the highest timestamp in a fragment or state, including the time of its last touch.
+/// Returns the highest hybrid logical clock timestamp in a full or partial session state, including the time
+/// of its last use.
 pub fn newest_hlc(session: &Session) -> u64 {
     let body = match &session.root {
         SessionState::Revoked(revocation) => return revocation.stamp.hlc.max(session.birth.created.hlc),
@@ -88,8 +90,8 @@ pub fn newest_hlc(session: &Session) -> u64 {
         .fold(session.birth.created.hlc.max(last_touch).max(lapsed), u64::max)
 }
 
-/// Returns whether `predicate` is true for any dot in the session. A login's principal epochs are skipped,
-/// because their dots belong to another partition.
+/// Returns whether `predicate` is true for any write ID in the session. The IDs of the global logouts that a
+/// login had seen are skipped, because those writes belong to another partition.
 fn has_matching_dot(session: &Session, predicate: impl Fn(Dot) -> bool) -> bool {
     let body = match &session.root {
         SessionState::Revoked(revocation) => return predicate(revocation.dot()),

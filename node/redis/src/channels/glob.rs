@@ -2,11 +2,13 @@
 //!
 //! This module is pure: it uses no clock, randomness or I/O.
 
-/// The maximum number of matching steps per command, which take a few tens of milliseconds.
+/// The maximum work that one command may spend on glob matching, in steps of about one byte comparison each.
+/// This many steps take a few tens of milliseconds.
 pub(crate) const GLOB_STEPS_MAX: usize = 16 << 20;
 
-/// Returns whether `name` matches `pattern`, or `None` if the budget in `steps_left` runs out. In the worst
-/// case, the number of steps is the product of the two lengths.
+/// Returns whether `name` matches the glob `pattern`. Each byte comparison decrements `steps_left`, and the
+/// result is `None` if it reaches zero. In the worst case, the number of steps is the product of the two
+/// lengths.
 pub(crate) fn glob_matches(pattern: &[u8], name: &[u8], steps_left: &mut usize) -> Option<bool> {
     let mut spend = |steps: usize| {
         *steps_left = steps_left.saturating_sub(steps);
@@ -44,7 +46,8 @@ pub(crate) fn glob_matches(pattern: &[u8], name: &[u8], steps_left: &mut usize) 
     spend(stars).map(|()| pattern_index + stars == pattern.len())
 }
 
-/// Matches the first element of `pattern` against `byte`. Returns the element's length if it matches.
+/// Matches `byte` against the first element of `pattern`, which is a literal, an escape, `?` or a character
+/// class. On a match, returns the element's length in bytes.
 fn match_element(pattern: &[u8], byte: u8) -> Option<usize> {
     match pattern {
         [] => None,

@@ -31,13 +31,14 @@ const SUBSCRIPTIONS_MAX: usize = 1_024;
 /// The name of the keyspace event for an expired key.
 pub(super) const EXPIRED_EVENT: &str = "expired";
 
-/// The number of ticks for which this node broadcasts its messages after another node has announced
-/// subscribers.
+/// How long this node keeps broadcasting published messages after another node last announced that it has
+/// subscribers, in timer ticks of 100 ms.
 const REMOTE_SUBSCRIBER_TTL_TICKS: u32 = 100;
-/// The number of ticks between two announcements that this node has subscribers.
+/// How often this node announces to the other nodes that it has subscribers, in timer ticks of 100 ms.
 const ANNOUNCE_INTERVAL_TICKS: u32 = 20;
-/// The number of ticks for which `expired` events are deduplicated, because several nodes may report the same
-/// expiry. If a key expires twice within this window, the second event is dropped.
+/// How long repeats of an `expired` notification are dropped, in timer ticks of 100 ms. Repeats occur because
+/// several nodes may report the same expiry. If a key really expires twice within this window, its second
+/// notification is lost.
 const EXPIRY_DEDUP_TICKS: u32 = 9;
 
 #[derive(Clone)]
@@ -67,10 +68,11 @@ pub(super) fn key_event_database(channel: &[u8]) -> Option<usize> {
 #[derive(Default)]
 pub(super) struct PubSubBroker {
     subscriptions: Mutex<Subscriptions>,
-    /// Whether `subscriptions` is non-empty. Every key write checks this flag, so it is readable without the
-    /// lock.
+    /// Whether any client of this node has a subscription. The flag is kept outside the `subscriptions` mutex
+    /// so that key writes, which all check it, do not need to take that lock.
     has_local_subscribers: AtomicBool,
-    /// The number of ticks for which another node is still assumed to have subscribers.
+    /// The remaining time for which this node assumes that some other node has subscribers, in timer ticks of
+    /// 100 ms. Each announcement from another node restarts the countdown.
     remote_subscriber_ticks_left: AtomicU32,
     tick_count: AtomicU32,
     recent_expiries: Mutex<RecentExpiries>,
@@ -81,7 +83,8 @@ pub(super) struct PubSubBroker {
 /// The hashes of recently delivered `expired` events, for deduplication.
 #[derive(Default)]
 struct RecentExpiries {
-    /// The tick number and hash of each event, oldest first.
+    /// The delivery time and the hash of each `expired` notification, oldest first. The time is a value of
+    /// the broker's tick counter, which advances every 100 ms.
     events_by_age: VecDeque<(u32, u128)>,
     event_hashes: BTreeSet<u128>,
 }
@@ -91,7 +94,8 @@ impl PubSubBroker {
         Self { replication: Some(replication), ..Self::default() }
     }
 
-    /// Returns whether no node has a subscriber, in which case events do not need to be generated.
+    /// Returns whether no node is known to have a subscriber. In that case, keyspace notifications do not
+    /// need to be generated.
     pub(super) fn has_no_subscribers(&self) -> bool {
         !self.has_local_subscribers.load(Ordering::Relaxed)
             && self.remote_subscriber_ticks_left.load(Ordering::Relaxed) == 0
@@ -110,8 +114,8 @@ impl PubSubBroker {
         }
     }
 
-    /// Handles a message or a subscriber announcement from another node. `namespaces` lists the namespace of
-    /// each database.
+    /// Handles a broadcast from another node, which is either a published message or an announcement that the
+    /// node has subscribers. `namespaces` lists the namespace of each database.
     pub(super) fn handle_broadcast(&self, broadcast: Broadcast, namespaces: &[String]) {
         let Broadcast::Message { mut namespace, channel, message: payload } = broadcast else {
             return self.remote_subscriber_ticks_left.store(REMOTE_SUBSCRIBER_TTL_TICKS, Ordering::Relaxed);
@@ -146,8 +150,9 @@ impl PubSubBroker {
         }
     }
 
-    /// Returns `false` if the message repeats a recent `expired` event, and records new `expired` events.
-    /// Duplicates occur because every node that tracks a key reports its expiry.
+    /// Returns whether to deliver a message, which is `false` only for a duplicate of a recent `expired`
+    /// notification. Remembers each new `expired` notification. Duplicates occur because every node that has
+    /// set a key's TTL reports its expiry.
     fn should_deliver(&self, Message { namespace, channel, payload }: &Message) -> bool {
         let is_expiry = channel.starts_with(b"__keyevent@") && channel.ends_with(b":expired")
             || channel.starts_with(b"__keyspace@") && payload == EXPIRED_EVENT;
@@ -175,20 +180,20 @@ impl PubSubBroker {
         self.subscriptions.lock().count_receivers(message)
     }
 
-    /// Returns the number of clients on this node that subscribe to `channel` and have a grant for
+    /// Returns the number of clients on this node that subscribe to `channel` and are authorized for
     /// `namespace`.
     pub(super) fn count_subscribers(&self, namespace: &str, channel: &Bytes) -> usize {
         self.subscriptions.lock().count_subscribers(namespace, channel)
     }
 
-    /// Returns the number of distinct patterns among this node's subscribers that have a grant for
-    /// `namespace`.
+    /// Returns the number of distinct patterns that this node's clients subscribe to. Counts only the clients
+    /// that are authorized for `namespace`.
     pub(super) fn count_patterns(&self, namespace: &str) -> usize {
         self.subscriptions.lock().count_patterns(namespace)
     }
 
-    /// Subscribes a connection to a channel or pattern. Calls `create` if this is the connection's first
-    /// subscription.
+    /// Subscribes a connection to a channel or pattern. For the connection's first subscription, calls
+    /// `create` to build its `Subscriber`.
     pub(super) fn subscribe(
         &self,
         subscriber: &mut Option<Subscriber>,
@@ -215,8 +220,9 @@ impl PubSubBroker {
         ))
     }
 
-    /// Removes the named subscriptions, or all subscriptions of `kind` if `names` is empty. Returns one reply
-    /// per name, and always at least one reply.
+    /// Removes a connection's subscriptions to `names`, or all of its subscriptions of `kind` if `names` is
+    /// empty. Returns one confirmation reply per name, or a single reply with a nil name if there are no
+    /// names.
     pub(super) fn unsubscribe(
         &self,
         subscriber: &mut Option<Subscriber>,

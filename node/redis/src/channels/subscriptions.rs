@@ -15,10 +15,11 @@ use crate::protocol::Reply;
 /// The maximum number of queued messages per subscriber. As in Redis, a subscriber that falls further behind
 /// is disconnected.
 const QUEUED_MESSAGES_MAX: usize = 1_024;
-/// The maximum number of steps for matching one subscriber's patterns against one message. A subscriber that
-/// needs more is disconnected, because matching delays the publisher.
+/// The maximum work for matching one subscriber's patterns against one message, in steps of about one byte
+/// comparison each. A subscriber that needs more is disconnected, because matching delays the publisher.
 const SUBSCRIBER_STEPS_MAX: usize = 1 << 20;
-/// The reduced per-subscriber step limit, which applies once a message has used [`GLOB_STEPS_MAX`] steps in total.
+/// The reduced limit on glob matching work per subscriber. It applies to the remaining subscribers once the
+/// earlier subscribers have spent [`GLOB_MATCH_STEPS_MAX`] steps on the same message.
 const SUBSCRIBER_STEPS_MIN: usize = 1 << 12;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -58,8 +59,8 @@ impl Subscriber {
         Self { mailbox, message_rx, subscriptions: BTreeSet::new(), names_charge }
     }
 
-    /// Updates the identity whose grants are checked for each message, after the connection authenticates
-    /// again.
+    /// Sets the user whose permissions decide which messages the subscriber receives. Called when a
+    /// subscribed connection authenticates again.
     pub(crate) fn set_caller(&self, caller: Caller) {
         *self.mailbox.caller.lock() = caller;
     }
@@ -70,10 +71,10 @@ impl Subscriber {
 }
 
 impl Mailbox {
-    /// Returns whether the subscriber is still connected and has a grant for `namespace`.
+    /// Returns whether the subscriber is still connected and is authorized for `namespace`.
     ///
-    /// Messages can contain session IDs, which are credentials. The grant is therefore checked for each
-    /// message, so that revoking it also affects existing subscriptions.
+    /// Messages can contain session IDs, which are credentials. Authorization is therefore checked for each
+    /// message, so that revoking a user's access also affects existing subscriptions.
     fn may_receive(&self, namespace: &str) -> bool {
         !self.buffer_account.eviction_token().is_cancelled()
             && self.caller.lock().has_role(Role::App, namespace)
@@ -165,12 +166,13 @@ impl Subscriptions {
         self.find_receivers(message).len()
     }
 
-    /// Returns the number of subscribers to `channel` that have a grant for `namespace`.
+    /// Returns the number of subscribers to `channel` that are authorized for `namespace`.
     pub(super) fn count_subscribers(&self, namespace: &str, channel: &Bytes) -> usize {
         self.channel_subscribers(namespace, channel).count()
     }
 
-    /// Returns the number of distinct patterns among the subscribers that have a grant for `namespace`.
+    /// Returns the number of distinct subscribed patterns. Counts only the subscribers that are authorized
+    /// for `namespace`.
     pub(super) fn count_patterns(&self, namespace: &str) -> usize {
         self.pattern_subscribers(namespace).flat_map(|(_, patterns)| patterns).collect::<BTreeSet<_>>().len()
     }
@@ -191,8 +193,8 @@ impl Subscriptions {
         self.patterns_by_connection.values().filter(move |(mailbox, _)| mailbox.may_receive(namespace))
     }
 
-    /// Returns the mailbox of each subscription that matches `message`, and the pattern if it is a pattern
-    /// subscription. Disconnects subscribers whose patterns exceed the step limit.
+    /// Returns the mailbox of each subscription that matches `message`, together with the matching pattern
+    /// for a pattern subscription. Disconnects any subscriber whose patterns take too long to match.
     fn find_receivers<'a>(&'a self, message: &'a Message) -> Vec<(&'a Mailbox, Option<&'a Bytes>)> {
         let Message { namespace, channel, .. } = message;
         let mut receivers: Vec<_> =

@@ -17,8 +17,8 @@ const SCAN_COUNT_DEFAULT: usize = 10;
 const SCAN_COUNT_MAX: usize = 1_000;
 /// The maximum number of keys in a `KEYS` reply. The whole reply is built in memory before it is sent.
 const KEYS_PER_REPLY_MAX: usize = 100_000;
-/// The width of a `SCAN` cursor in bits. Some clients store the cursor in an `f64`, which is exact up to 53
-/// bits.
+/// The width of a `SCAN` cursor in bits. Some clients store the cursor in an `f64`, which represents integers
+/// exactly only up to 53 bits.
 const CURSOR_BITS: u32 = 53;
 
 pub(super) fn are_valid_flush_options(options: Args<'_>) -> bool {
@@ -109,7 +109,10 @@ impl ClientContext {
     }
 
     /// Scans up to `count` records, and returns the key names that match `pattern` and the position to resume
-    /// from. Fails if the pattern may match keys whose names are not stored, instead of returning an
+    /// from.
+    ///
+    /// Sojourn stores key names only for prefixes that are configured with `listed = true`. If the scan meets
+    /// keys without a stored name and the pattern could match them, it fails instead of returning an
     /// incomplete list.
     async fn list_key_page(
         &self,
@@ -152,14 +155,15 @@ fn literal_prefix(mut pattern: &[u8]) -> Vec<u8> {
     }
 }
 
-/// Converts a record key to a `SCAN` cursor by keeping its leading `CURSOR_BITS` bits. Record keys are
-/// hashes, so collisions are extremely unlikely.
+/// Converts a record's 128-bit storage key to a `SCAN` cursor by keeping its leading `SCAN_CURSOR_BITS` bits.
+/// Storage keys are hashes, so two keys are extremely unlikely to share a cursor.
 fn key_to_cursor(Key(key): Key) -> u64 {
     // Cursor 0 is reserved for the start and the end of a scan.
     ((u128::from_be_bytes(key) >> (u128::BITS - CURSOR_BITS)) as u64).max(1)
 }
 
-/// Returns the highest record key that starts with the cursor's bits. A scan resumes after this key.
+/// Converts a `SCAN` cursor to the highest storage key that starts with the cursor's bits. The scan resumes
+/// after this key.
 fn cursor_to_key(cursor: u64) -> Key {
     let first = u128::from(cursor.min((1 << CURSOR_BITS) - 1)) << (u128::BITS - CURSOR_BITS);
     Key((first | u128::MAX >> CURSOR_BITS).to_be_bytes())

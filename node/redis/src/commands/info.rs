@@ -14,7 +14,8 @@ use crate::error::CommandResult;
 use crate::keyspace::RULES_BY_TAG;
 use crate::protocol::Reply;
 
-/// The `INFO` sections in reply order. The flag says whether `INFO` without arguments includes the section.
+/// The names of the `INFO` sections, in reply order. Each name is paired with `true` if a plain `INFO`
+/// command includes that section.
 const SECTIONS: [(&str, bool); 9] = [
     ("Server", true),
     ("Clients", true),
@@ -132,8 +133,9 @@ impl ClientContext {
         fields
     }
 
-    /// Builds the `Logout_rules` section, which counts this database's keys by the logout rule that applied
-    /// when they were created.
+    /// Builds the `Logout_rules` section of the `INFO` reply. It counts this database's keys by their logout
+    /// rule, which decides whether a deleted key can be written again. Each key counts under the rule that
+    /// applied when it was created.
     async fn build_logout_rules_section(&self) -> CommandResult<String> {
         let counted = self.shared.key_service.count_keys(&self.request_permit("INFO", Role::Read)?).await?;
         let [unrecorded, by_rule @ ..] = counted.keys_by_tag;

@@ -29,9 +29,11 @@ use super::protocol::{ProtocolVersion, Reply};
 pub(super) type Args<'a> = &'a [&'a [u8]];
 type KeyCommandResult<'t> = CommandResult<KeyCommandReply<'t>>;
 
-/// The reply of a key command, which may borrow a value from the transaction.
+/// The reply of a command that reads or writes keys, such as `GET`. It may borrow a value from the
+/// transaction, which avoids a copy.
 pub(super) enum KeyCommandReply<'t> {
-    /// A bulk string that is copied directly from the record into the connection's buffer.
+    /// A bulk string reply that borrows the stored value, so that the value is copied only once, into the
+    /// connection's output buffer.
     BorrowedBulk(&'t [u8]),
     Reply(Reply),
 }

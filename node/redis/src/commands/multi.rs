@@ -22,19 +22,21 @@ use crate::script::ScriptSlot;
 const QUEUED_COMMANDS_MAX: usize = 10_000;
 const TRANSACTION_BYTES_MAX: usize = 16 << 20;
 const WATCHED_KEYS_MAX: usize = 10_000;
-/// The maximum number of `KEYS`, `SCAN` and `DBSIZE` results that the scripts of one transaction may fetch.
+/// The maximum number of distinct `KEYS`, `SCAN` and `DBSIZE` calls that the scripts of one transaction may
+/// make. Each such call causes the transaction to run again.
 const LISTINGS_MAX: usize = 256;
-/// The maximum number of commands that a transaction runs directly on the async worker thread. A larger
-/// transaction may be slow, so it needs a script slot and runs like a script.
+/// The maximum number of commands in a transaction that runs directly on an async worker thread. A larger
+/// transaction may be slow, so it runs as a blocking computation and counts against the limit on concurrent
+/// scripts.
 const INLINE_COMMANDS_MAX: usize = 64;
 
 type QueuedCommand = (Command, Vec<Bytes>);
 
-/// The transaction state of a connection.
+/// A connection's `MULTI` and `WATCH` state: its queued commands and its watched keys.
 #[derive(Default)]
 pub(crate) struct MultiState {
     queue: Option<CommandQueue>,
-    /// The watched keys by database number.
+    /// The keys that the client has passed to `WATCH`, with their versions at that time, by database number.
     watched: BTreeMap<u32, WatchedVersions>,
     watched_bytes: usize,
 }

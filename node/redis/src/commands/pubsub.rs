@@ -18,8 +18,9 @@ use crate::protocol::Reply;
 const ALLOWED_WHILE_SUBSCRIBED: [&str; 3] = ["quit", "reset", "hello"];
 
 impl Connection {
-    /// Handles the subscribe and unsubscribe commands, and the restrictions of RESP2 subscribed mode. Returns
-    /// `None` if the command should be dispatched normally.
+    /// Runs `command` if it subscribes or unsubscribes. While a RESP2 connection is subscribed, this method
+    /// also answers `PING` and rejects the commands that Redis forbids in that state. Returns `None` if the
+    /// command should be dispatched normally.
     pub(crate) fn try_run_subscription_command(
         &mut self,
         command: Command,
@@ -56,8 +57,8 @@ impl Connection {
 }
 
 impl ClientContext {
-    /// Checks the grant and the rate limit for a subscription. A grant for any database is enough, because
-    /// subscribers often stay in database 0 even if the application uses another one.
+    /// Checks that the client may subscribe, and is within its rate limit. Access to any one database is
+    /// enough, because subscribers often stay in database 0 even if the application uses another database.
     fn authorize_subscription(&self, command: Command, names: &[Bytes]) -> CommandResult<()> {
         // Sentinel clients subscribe to events such as `+switch-master` even as read-only users, so only the
         // rate limit applies.
@@ -75,8 +76,11 @@ impl ClientContext {
         Ok(())
     }
 
-    /// Builds a message to publish, and checks its size. A keyspace event gets the namespace of the database
-    /// in its channel name, so that other tenants cannot forge it.
+    /// Builds a pub/sub message to publish, and checks its size.
+    ///
+    /// A message normally belongs to the selected database's namespace. A message on a keyspace notification
+    /// channel belongs to the database in the channel name instead. Publishing it then requires access to
+    /// that database, so other tenants cannot forge its notifications.
     pub(super) fn build_message(&self, channel: Bytes, payload: Bytes) -> CommandResult<Message> {
         let event_namespace =
             key_event_database(&channel).and_then(|database| self.shared.namespaces.get(database));

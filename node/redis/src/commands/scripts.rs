@@ -22,19 +22,20 @@ use crate::script::{self, Deadline, RUN_TIME_MAX, ScriptInvocation};
 /// The maximum total size of the messages that one transaction's scripts may publish, in bytes.
 const PUBLISHED_BYTES_MAX: usize = 16 << 20;
 
-/// Runs the commands and scripts of one transaction, and keeps the state that must survive when the
-/// transaction is rerun.
+/// Runs the commands and scripts of one transaction. A transaction may run several times before it commits,
+/// so the runner keeps the remaining time budget and the fetched key listings between runs.
 pub(crate) struct TransactionRunner<'a> {
     client: &'a ClientContext,
     permit: &'a Permit<'a>,
-    /// The `KEYS`, `SCAN` and `DBSIZE` commands that scripts have called, with the replies that were fetched
-    /// for them.
+    /// The arguments and the reply of each `KEYS`, `SCAN` or `DBSIZE` call that a script has made. A script
+    /// cannot wait for such a reply, so the reply is fetched between two runs of the transaction.
     fetched_listings: Vec<(Vec<Bytes>, Reply)>,
     missing_listing: Option<(Command, Vec<Bytes>)>,
     /// The messages that scripts have published. They are sent only after the commit.
     pending_messages: Vec<Message>,
     message_bytes: usize,
-    /// The number of scripts and script commands in the current run, which count against the rate limit.
+    /// The number of scripts in the current run of the transaction, plus the number of commands that they
+    /// have called. Each of them counts against the client's rate limit.
     script_command_count: u64,
     time_left: Duration,
 }
@@ -63,7 +64,8 @@ impl<'a> TransactionRunner<'a> {
         }
     }
 
-    /// Discards the effects of the previous run, and then runs the key commands and scripts in order. If this
+    /// Runs the transaction's key commands and scripts in order, and returns their replies. If the
+    /// transaction has run before, the messages and counts of that run are discarded first. If this method
     /// fails, the transaction must not be committed.
     pub(super) fn run_commands(
         &mut self,
@@ -95,8 +97,9 @@ impl<'a> TransactionRunner<'a> {
         self.missing_listing.is_some()
     }
 
-    /// Runs the `KEYS`, `SCAN` or `DBSIZE` command whose reply the last run needed, and stores the reply.
-    /// Returns `false` if no reply was missing.
+    /// Runs the `KEYS`, `SCAN` or `DBSIZE` command that a script called during the last run of the
+    /// transaction, and stores the reply for the next run. Returns `false` if no script is waiting for such a
+    /// reply.
     pub(super) async fn fetch_missing_listing(&mut self) -> CommandResult<bool> {
         let Some((command, parts)) = self.missing_listing.take() else { return Ok(false) };
         let reply = self.client.run_database_command(command.spec().name, &borrow_args(&parts)).await;
@@ -107,8 +110,8 @@ impl<'a> TransactionRunner<'a> {
         check_reply_bytes(self.fetched_listings.iter().map(bytes).sum()).map(|()| true)
     }
 
-    /// Charges the last run's script commands to the rate limit, and publishes its messages if the
-    /// transaction was committed.
+    /// Counts the commands that scripts called in the transaction's final run against the client's rate
+    /// limit. If the transaction was committed, also publishes the scripts' pub/sub messages.
     pub(super) fn finish(self, is_committed: bool) {
         // The permit has already counted one command.
         self.permit.caller().charge_requests(self.script_command_count.saturating_sub(1));
@@ -117,8 +120,8 @@ impl<'a> TransactionRunner<'a> {
         }
     }
 
-    /// Runs one key command. An error of the command is returned as `Ok` with an error reply. `Err` means
-    /// that the transaction exceeded a limit.
+    /// Runs one command that reads or writes keys. If the command fails, returns `Ok` with its error reply.
+    /// `Err` means that the whole transaction exceeded a size limit.
     fn run_key_command(
         &self,
         keys: &mut Transaction<'_>,
@@ -141,8 +144,8 @@ impl<'a> TransactionRunner<'a> {
         Ok(reply)
     }
 
-    /// Runs `EVAL` or `EVALSHA`. An error of the script is returned as `Ok` with an error reply. `Err` means
-    /// that a limit was exceeded.
+    /// Runs `EVAL` or `EVALSHA`. If the script raises an error, returns `Ok` with an error reply. `Err` means
+    /// that the script exceeded a resource limit, so the transaction must not be committed.
     fn eval(
         &mut self,
         keys: &mut Transaction<'_>,

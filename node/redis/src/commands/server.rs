@@ -23,8 +23,8 @@ const CLIENT_NAME_BYTES_MAX: usize = 4 << 10;
 const KEYSPACE_EVENTS_SETTING: &str = "NOTIFY-KEYSPACE-EVENTS";
 
 impl Connection {
-    /// Runs a connection or server command. `parts` contains the arguments without the command name. The
-    /// caller has already checked their number.
+    /// Runs a connection or server command, such as `AUTH` or `CONFIG`. `parts` contains the arguments
+    /// without the command name. The caller has already checked the number of arguments.
     pub(crate) async fn run_connection_command(&mut self, name: &str, parts: &[Bytes]) -> CommandResult {
         // Health checks use `PING` and `ROLE`, so both must fail while the node is not ready.
         if matches!(name, "ping" | "role") {
@@ -144,8 +144,8 @@ impl Connection {
     }
 }
 
-/// Builds the `CONFIG GET` reply from the few settings that clients and monitoring tools request. For
-/// example, Spring checks that keyspace notifications are enabled.
+/// Builds the `CONFIG GET` reply. Only the few settings that clients and monitoring tools request are
+/// supported. For example, Spring checks that keyspace notifications are enabled.
 fn config_get_reply(config: &RedisConfig, patterns: &[Bytes]) -> Reply {
     let settings = [
         ("databases", DATABASE_COUNT.to_string()),

@@ -19,8 +19,8 @@ const READ: KeyAccess = KeyAccess { may_write: false, needs_lookup: true, needs_
 const WRITE: KeyAccess = KeyAccess { may_write: true, needs_lookup: false, needs_locks: false };
 const READ_WRITE: KeyAccess = KeyAccess { may_write: true, needs_lookup: true, needs_locks: false };
 
-/// All supported commands. Lookup is linear, so the commands that session libraries send most often come
-/// first.
+/// All supported commands. The table is searched linearly, so the commands that session libraries send most
+/// often come first.
 pub(crate) static COMMANDS: &[CommandSpec] = &[
     key_command_spec("get", 2, READ, First, strings::get),
     key_command_spec("set", -3, WRITE, First, strings::set),
@@ -125,8 +125,8 @@ pub(crate) enum CommandKind {
     Keys(KeyCommand),
     /// `EVAL` or `EVALSHA`, which runs a script inside a transaction.
     Eval,
-    /// A command that operates on a whole database or on the script cache. It waits for all earlier commands
-    /// of the connection.
+    /// A command that operates on a whole database, such as `SCAN`, or on the script cache. It starts only
+    /// after all earlier commands of the connection have finished.
     Database,
     /// `MULTI`, `EXEC`, `DISCARD` or `WATCH`.
     Transaction,
@@ -134,7 +134,8 @@ pub(crate) enum CommandKind {
     PubSub,
     /// A command that subscribes to or unsubscribes from channels or patterns.
     Subscription,
-    /// A connection or server command. It does not wait for earlier commands.
+    /// A connection or server command, such as `AUTH` or `PING`. It runs immediately, even if earlier
+    /// commands of the connection are still in flight.
     Connection,
 }
 
@@ -165,7 +166,7 @@ const fn key_command_spec(
     CommandSpec { name, arity, kind: CommandKind::Keys(KeyCommand { access, key_positions, handler }) }
 }
 
-/// A known command with a valid number of arguments.
+/// A handle to a supported command, which refers to its entry in the command table.
 #[derive(Clone, Copy)]
 pub(crate) struct Command {
     /// The command's index in [`COMMANDS`].
@@ -194,8 +195,9 @@ impl Command {
         if command.accepts_part_count(args.len()) { Ok(command) } else { wrong_arity_error(command.name) }
     }
 
-    /// Looks up a command that uses exactly one key. `part_count` includes the command name. Returns `None`
-    /// if the command is unknown, has the wrong number of arguments, or does not use exactly one key.
+    /// Looks up a command that uses exactly one key. `part_count` is the number of arguments, including the
+    /// command name. Returns `None` if the command is unknown, has the wrong number of arguments, or does not
+    /// use exactly one key.
     #[inline]
     pub(crate) fn find_single_key(name: &[u8], part_count: usize) -> Option<(Self, &'static KeyCommand)> {
         let command = Self::find(name).filter(|command| command.accepts_part_count(part_count))?;
@@ -232,7 +234,8 @@ impl Deref for Command {
 }
 
 impl KeyCommand {
-    /// Returns the role that the command requires in the selected database's namespace.
+    /// Returns the access control role that a client needs in order to run the command: `app` if the command
+    /// may write, and otherwise `read`.
     pub(crate) fn required_role(&self) -> Role {
         if self.access.may_write { Role::App } else { Role::Read }
     }

@@ -67,7 +67,8 @@ impl Connection {
         self.queue_reply(command, &reply);
     }
 
-    /// Runs a command to completion and returns its reply. Ordinary key commands do not use this path.
+    /// Runs a command to completion and returns its reply. Commands such as `GET` and `SET` do not use this
+    /// method, because they are pipelined through `start_command_batch` or `start_key_command`.
     pub(crate) async fn run_command(&mut self, command: Command, parts: &[Bytes]) -> CommandResult {
         match command.kind {
             CommandKind::Connection => self.run_connection_command(command.spec().name, &parts[1..]).await,
@@ -84,8 +85,8 @@ impl Connection {
         }
     }
 
-    /// Waits for the in-flight commands that use any of the named keys, so that a transaction can write those
-    /// keys.
+    /// Waits until this connection's in-flight commands on any of the named keys have finished, so that a
+    /// transaction can write those keys without overtaking them.
     pub(crate) async fn wait_for_commands_on_keys(&mut self, names: &[Bytes]) {
         if self.pipeline.has_queued_segments() {
             let client = &self.client;

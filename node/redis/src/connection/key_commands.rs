@@ -22,14 +22,14 @@ use crate::protocol::{CommandReader, ProtocolVersion, RawCommand, Reply};
 /// The connection's next step after it has started a batch of single-key commands.
 pub(super) enum NextStep {
     Continue,
-    /// Yield to other connections, because the batch was large.
+    /// Let the tasks of other connections run before continuing, because the batch of commands was large.
     Yield,
-    /// Dispatch the next command individually, because it cannot be batched or must wait for an earlier
-    /// command.
+    /// Run the next command outside a batch, because it is not eligible for batching or must wait for an
+    /// earlier command.
     DispatchOne,
 }
 
-/// A key command with its arguments.
+/// A parsed command that reads or writes keys, together with its arguments.
 #[derive(Clone, Copy)]
 struct KeyRequest<'a> {
     command: Command,
@@ -45,7 +45,8 @@ struct BufferedCommand<'a> {
     parts: RawCommand<'a>,
 }
 
-/// Returns the command and its key name, or `None` unless it is a valid single-key command.
+/// Parses a command that uses exactly one key, and returns the command and the key's name. Returns `None` for
+/// an invalid command, and for any other kind of command.
 #[inline]
 fn parse_single_key_command(parts: RawCommand<'_>) -> Option<(Command, &'static KeyCommand, &[u8])> {
     let mut parts = parts.iter();
@@ -55,8 +56,9 @@ fn parse_single_key_command(parts: RawCommand<'_>) -> Option<(Command, &'static 
 }
 
 impl Connection {
-    /// Starts the received single-key commands as one batch. Stops at the first other command, at a conflict
-    /// with an in-flight command, or when the pipeline is full.
+    /// Starts the single-key commands at the front of `reader` as one batch. The batch ends at a command of
+    /// any other kind, at a command that must wait for an in-flight command on the same key, or when the
+    /// pipeline is full.
     pub(super) fn start_batch(&mut self, reader: &mut CommandReader) -> NextStep {
         if !self.is_authenticated() || self.multi.is_open() || self.is_in_subscribed_mode() {
             return NextStep::DispatchOne;
@@ -125,8 +127,8 @@ impl Connection {
         next
     }
 
-    /// Starts a command with any number of keys, after waiting for the earlier commands that conflict with
-    /// it.
+    /// Starts a command with any number of keys. First waits for each earlier command that uses one of the
+    /// same keys, unless both commands only read.
     pub(super) async fn start_key_command(
         &mut self,
         command: Command,
@@ -168,8 +170,8 @@ impl Connection {
     }
 }
 
-/// Tries to run a single-key command synchronously, and appends its reply to the pipeline. Spawns a task if
-/// the command must wait.
+/// Tries to run a single-key command synchronously, and appends its reply to the pipeline. If the command
+/// must wait, for example for another node, it continues in a new task.
 #[inline]
 fn attempt_or_spawn(
     client: &Arc<ClientContext>,
@@ -231,8 +233,8 @@ fn attempt_or_spawn(
     }
 }
 
-/// Runs a key command in its own task, and adds its pending reply to the pipeline. The task completes even if
-/// the client disconnects, so that it releases its locks.
+/// Runs a command that reads or writes keys in its own task, and reserves the position of its reply in the
+/// pipeline. The task runs to completion even if the client disconnects, so that it releases its key locks.
 fn spawn_command(
     client: &Arc<ClientContext>,
     pipeline: &mut Pipeline,

@@ -17,8 +17,8 @@ pub(super) const DEFAULT_USER: &str = "default";
 /// How long a new connection may take to log in.
 pub(super) const LOGIN_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The user whose connection limit and password apply to a connection. This state survives `RESET`, so that a
-/// client cannot use `RESET` to evade the limit.
+/// The user that a connection last logged in as, and whose connection limit it counts against. This state
+/// survives `RESET`, so that a client cannot use `RESET` to evade the limit.
 #[derive(Default)]
 pub(super) struct LoginState {
     user: String,
@@ -26,7 +26,8 @@ pub(super) struct LoginState {
     pub(super) password_changed: CancellationToken,
 }
 
-/// Completes if the connection is evicted or times out before its first login. Never completes after a login.
+/// Completes when an unauthenticated connection must be closed, either because the login timeout has passed
+/// or to make room for a newer connection. Never completes once the client has logged in.
 pub(super) async fn wait_for_unauthenticated_eviction(
     unauthenticated_slot: Option<ConnectionSlot>,
     first_login: CancellationToken,
@@ -44,13 +45,14 @@ pub(super) async fn wait_for_unauthenticated_eviction(
 }
 
 impl Connection {
-    /// Returns whether the client has authenticated, or no passwords are configured.
+    /// Returns whether the client may run commands. This is true once the client has authenticated, and is
+    /// always true if no passwords are configured.
     pub(crate) fn is_authenticated(&self) -> bool {
         self.has_authenticated || self.client.shared.passwords.is_empty()
     }
 
-    /// Authenticates the connection. A user who has no individual password must present the common password,
-    /// and gets the grants of `default`.
+    /// Authenticates the connection. If `user` has no password of its own in the configuration, the client
+    /// must present the default user's password, and then has the default user's permissions.
     pub(crate) async fn log_in(&mut self, user: &[u8], password: &[u8]) -> CommandResult {
         let shared = self.client.shared.clone();
         if shared.passwords.is_empty() {

@@ -30,7 +30,8 @@ use super::protocol::{CommandLimits, CommandReader, ProtocolVersion, Reply};
 /// The command size limits for a client that has not authenticated yet, as in Redis.
 const UNAUTHENTICATED_LIMITS: CommandLimits =
     CommandLimits { parts_max: 10, bytes_max: 16 << 10, read_ahead_max: 1 };
-/// How long a client may take to read a reply.
+/// How long sending replies may block on a client that does not read. The connection is closed after this
+/// time.
 const SEND_TIMEOUT: Duration = Duration::from_secs(30);
 /// The timeout for closing a connection. Closing a TLS connection sends a message, which blocks if the client
 /// does not read.
@@ -40,8 +41,8 @@ pub(super) struct Connection {
     pub(super) id: i64,
     /// The address that the client used to reach this node.
     pub(super) local_address: HostPort,
-    /// The current user and database. `AUTH` and `SELECT` replace the `Arc`, so in-flight commands keep the
-    /// context that they started with.
+    /// The connection's current user and database. `AUTH` and `SELECT` replace the whole `Arc`, so in-flight
+    /// commands keep the user and database that they started with.
     pub(super) client: Arc<ClientContext>,
     pub(super) client_name: Bytes,
     pub(super) protocol_version: ProtocolVersion,
@@ -55,15 +56,17 @@ pub(super) struct Connection {
     login: LoginState,
     /// Whether the client has authenticated since it connected or last sent `RESET`.
     has_authenticated: bool,
-    /// Canceled when the client first authenticates.
+    /// A token that is canceled when the client authenticates for the first time. This stops the login
+    /// timeout.
     first_login: CancellationToken,
-    /// Charges the read buffer, the pending replies and the `MULTI` queue to the connection's memory account.
+    /// The memory that the read buffer, the unsent replies and the `MULTI` queue use, as counted against the
+    /// node's limit for client buffers.
     buffer_charge: BufferCharge,
 }
 
 impl Connection {
-    /// Serves commands until the client disconnects, or until `stopping` is canceled and no command is in
-    /// flight.
+    /// Serves a connection's commands until the client disconnects. Once `stopping` is canceled, the
+    /// connection reads no more commands, and closes after its in-flight commands have finished.
     pub(super) async fn serve(
         shared: Arc<SharedState>,
         id: i64,
@@ -112,8 +115,8 @@ impl Connection {
         let _ = tokio::time::timeout(CLOSE_TIMEOUT, stream.shutdown()).await;
     }
 
-    /// Returns whether the connection is in RESP2 subscribed mode. That mode rejects most commands, because
-    /// RESP2 clients cannot distinguish messages from replies.
+    /// Returns whether the connection uses RESP2 and has at least one subscription. Such a connection rejects
+    /// most commands, because a RESP2 client cannot distinguish pub/sub messages from replies.
     pub(super) fn is_in_subscribed_mode(&self) -> bool {
         self.subscriber.is_some() && self.protocol_version == ProtocolVersion::Resp2
     }
@@ -219,8 +222,8 @@ async fn next_message(subscriber: &mut Option<Subscriber>) -> Option<Reply> {
     }
 }
 
-/// Writes `output` to the client. Returns `false` if the write fails or times out, or if the connection is
-/// evicted.
+/// Writes `output` to the client. Returns `false` if the write fails or times out, or if `evicted` is
+/// canceled because the connection uses too much buffer memory.
 async fn send_output(
     stream: &mut Box<dyn env::Connection>,
     output: Vec<u8>,

@@ -9,15 +9,18 @@ use smallvec::SmallVec;
 use sojourn_model::session::Key;
 use sojourn_service::service::keys::{KeyService, UnacknowledgedWrites};
 
-/// The maximum number of segments that one connection's pipeline can queue.
+/// The maximum number of reply segments that one connection can queue. A segment contains the replies of one
+/// or more consecutive commands.
 const SEGMENTS_MAX: usize = 512;
-/// The size limit of the queued segments, in bytes. No new command starts while the limit is exceeded.
+/// The maximum total size of a connection's queued replies and of the arguments of its in-flight commands, in
+/// bytes. No new command starts while the connection is at this limit.
 const SEGMENT_BYTES_MAX: usize = 4 << 20;
-/// The number of buffered reply bytes at which the connection sends them before it starts more commands.
+/// The size of the buffered replies, in bytes, at which the connection stops starting commands until it has
+/// sent those replies.
 const SEND_THRESHOLD_BYTES: usize = 64 << 10;
 
-/// The encoded replies of one or more commands. `None` means that their writes may be lost, so the connection
-/// must close instead of reporting success.
+/// The encoded replies of one or more commands. `None` means that the commands' writes may have been lost, so
+/// the connection must close instead of reporting success.
 type EncodedReplies = Option<Vec<u8>>;
 
 /// The keys that an in-flight command uses, and whether it writes them.
@@ -28,15 +31,15 @@ pub(super) struct KeyUsage {
 }
 
 impl KeyUsage {
-    /// Returns whether this command must finish before a command on `keys` can start: they share a key, and
-    /// at least one of them writes. `keys` must be sorted.
+    /// Returns whether this in-flight command must finish before a new command on `keys` can start. That is
+    /// the case if the two commands share a key and at least one of them writes. `keys` must be sorted.
     fn conflicts_with(&self, keys: &[Key], writes: bool) -> bool {
         (self.writes || writes) && self.keys.iter().any(|key| keys.binary_search(key).is_ok())
     }
 }
 
-/// A queued run of consecutive replies, which may still be waiting for a command or for a write
-/// acknowledgment.
+/// The replies of one or more consecutive commands. They may not be available yet, because a command is still
+/// running or because its writes have not been acknowledged.
 struct ReplySegment {
     /// `Ok` once the replies are available, or `Err` with the future that produces them.
     replies: Result<EncodedReplies, BoxFuture<'static, EncodedReplies>>,
@@ -53,8 +56,8 @@ impl ReplySegment {
     }
 }
 
-/// A connection's replies in command order: first `ready_replies`, then `segments`, and then
-/// `newest_replies`.
+/// The unsent replies of one connection, in command order. The oldest replies are in `ready_replies`,
+/// followed by `queued_segments`, and then by `newest_replies`.
 #[derive(Default)]
 pub(super) struct Pipeline {
     /// The encoded replies that can be sent now.
@@ -75,7 +78,7 @@ impl Pipeline {
             && self.segment_bytes < SEGMENT_BYTES_MAX
     }
 
-    /// Returns the memory that the buffered replies and the waiting commands use, in bytes.
+    /// Returns the memory that the unsent replies and the arguments of in-flight commands use, in bytes.
     pub(super) fn memory_bytes(&self) -> usize {
         let segment_size = |segment: &ReplySegment| {
             segment.replies.as_ref().ok().and_then(Option::as_ref).map_or(segment.bytes, Vec::len)
@@ -94,8 +97,9 @@ impl Pipeline {
         self.segments.iter().any(|segment| segment.key_usage.conflicts_with(keys, writes))
     }
 
-    /// Moves `newest_replies` into the queue, so that later replies are ordered after them. If they depend on
-    /// unacknowledged writes, they are held back until the acknowledgment.
+    /// Moves `newest_replies` into the reply queue, so that later replies are sent after them. If those
+    /// replies report writes that have not been acknowledged yet, they stay in the queue until the
+    /// acknowledgment arrives.
     pub(super) fn enqueue_newest_replies(&mut self, service: &Arc<KeyService>) {
         if self.newest_replies.is_empty() {
             return;
@@ -131,8 +135,8 @@ impl Pipeline {
         self.push_segment(ReplySegment { replies: Err(Box::pin(acknowledge)), key_usage, bytes });
     }
 
-    /// Queues the pending reply of a command that runs in another task. `bytes` is the size of the command's
-    /// arguments.
+    /// Queues a future for the reply of a command that runs in another task. `bytes` is the size of the
+    /// command's arguments.
     pub(super) fn enqueue_pending_reply(
         &mut self,
         service: &Arc<KeyService>,
@@ -149,7 +153,8 @@ impl Pipeline {
         self.segments.push_back(segment);
     }
 
-    /// Waits for the in-flight commands that conflict with a command on `keys`. `keys` must be sorted.
+    /// Waits for each in-flight command that uses one of `keys`, unless both that command and the new command
+    /// only read. `writes` says whether the new command writes. `keys` must be sorted.
     pub(super) async fn wait_for_conflicts(&mut self, keys: &[Key], writes: bool) {
         for segment in
             self.segments.iter_mut().filter(|segment| segment.key_usage.conflicts_with(keys, writes))
@@ -167,8 +172,9 @@ impl Pipeline {
         }
     }
 
-    /// Waits for the oldest segment, and then moves the completed segments at the front of the queue to
-    /// `ready_replies`. Returns `false` if the connection must close. This method is cancel-safe.
+    /// Waits until the oldest queued replies are available, and then moves the available replies at the front
+    /// of the queue to `ready_replies`. Returns `false` if a write may have been lost, in which case the
+    /// connection must close. This method is cancel-safe.
     pub(super) async fn advance(&mut self) -> bool {
         let Some(oldest) = self.segments.front_mut() else { return std::future::pending().await };
         oldest.wait_until_complete().await;

@@ -27,14 +27,14 @@ use sojourn_service::service::keys::{
 
 use super::json::{join_object, split_object, take_in_order};
 
-/// The attribute names that are reserved for internal use. JSON members and hash fields are never stored
-/// under these names.
+/// The record attributes in which Sojourn stores a key's string value, JSON member order and name. JSON
+/// members and hash fields are never stored under these attribute names.
 const RESERVED_ATTRIBUTES: [&str; 3] = [VALUE_ATTRIBUTE, MEMBER_ORDER_ATTRIBUTE, KEY_NAME_ATTRIBUTE];
-/// The attribute name prefix for a hash field whose name is empty, reserved or not UTF-8. The field name
-/// follows in base64url.
+/// The prefix that marks an escaped hash field name. A field name that is empty, reserved or not UTF-8 is not
+/// a valid attribute name, so it is stored as this prefix followed by the name in base64url.
 const ESCAPED_FIELD_PREFIX: &str = "redis.field:";
-/// The maximum number of members for which a JSON object is split into attributes. A larger object is stored
-/// as one string.
+/// The maximum number of members in a JSON object that is stored with one attribute per member. A larger
+/// object is stored as one string.
 const JSON_MEMBERS_MAX: usize = 200;
 
 pub(crate) type HashFields<'r> = BTreeMap<Cow<'r, [u8]>, Cow<'r, [u8]>>;
@@ -49,18 +49,19 @@ pub(crate) enum Content<'r> {
     Set(SetMembers),
 }
 
-/// Describes how a record stores a key's content and name.
+/// Flags that describe how a Redis key is stored in its record.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct RecordLayout {
     pub(super) has_key_name: bool,
-    /// Whether the record stores a split JSON object, or content of several types. A write must then be
-    /// diffed against the whole record.
+    /// Whether a write must be compared with the whole record to find the entries that it removes. This is
+    /// needed if the record stores a JSON object as separate members, or if concurrent writes have left
+    /// content of several Redis types.
     pub(super) needs_full_diff: bool,
 }
 
 impl<'r> Content<'r> {
-    /// Decodes a key's content and layout from its record. The content is `None` if the last field or member
-    /// was removed.
+    /// Decodes a key's content from its record, together with flags that describe how the key is stored. The
+    /// content is `None` if the last hash field or set member was removed.
     #[inline]
     pub(super) fn from_record(
         view: &mut SessionView<'r>,
@@ -112,7 +113,7 @@ impl<'r> Content<'r> {
         }
     }
 
-    /// Returns the size that counts against the key size limit, in bytes.
+    /// Returns the size of the content in bytes, as it is counted against the size limit of one key.
     pub(super) fn size_bytes(&self) -> usize {
         match self {
             Self::String(value) => value.len(),
@@ -123,8 +124,8 @@ impl<'r> Content<'r> {
         }
     }
 
-    /// Returns an upper bound on the encoding overhead of the fields or members in a new record, in bytes.
-    /// The overhead is in addition to [`Self::size_bytes`].
+    /// Returns an upper bound on the extra bytes that a new record needs to encode the hash fields or set
+    /// members. These bytes are in addition to [`Self::size_bytes`].
     pub(super) fn overhead_bytes(&self) -> usize {
         match self {
             Self::String(_) => 0,
@@ -133,7 +134,8 @@ impl<'r> Content<'r> {
         }
     }
 
-    /// Converts the content to the attributes that store it. A set has no attributes.
+    /// Converts the content to the record attributes (named values) that store it. Returns no attributes for
+    /// a set, because a record stores set members separately.
     pub(super) fn into_attributes(self, merges_json: bool) -> Vec<(Name, Value)> {
         match self {
             Self::String(value) => {
@@ -152,8 +154,9 @@ impl<'r> Content<'r> {
     }
 }
 
-/// Splits a JSON object into one attribute per member, plus one for the member order. Returns `None` if the
-/// value is not an object or cannot be stored this way.
+/// Splits a JSON object into one record attribute per member, plus an attribute that stores the member order.
+/// Returns `None` if `value` is not an object, is too large, has unusable member names, or could not be
+/// restored byte for byte.
 fn json_attributes(value: &[u8]) -> Option<Vec<(Name, Value)>> {
     let members = split_object(value)?;
     let is_valid_name = |name: &str| !name.is_empty() && !RESERVED_ATTRIBUTES.contains(&name);
@@ -171,8 +174,8 @@ fn json_attributes(value: &[u8]) -> Option<Vec<(Name, Value)>> {
     Some(attributes.chain([(MEMBER_ORDER_ATTRIBUTE.into(), json(order))]).collect())
 }
 
-/// Converts a hash field to an attribute. A UTF-8 value is stored as text, so that gRPC clients read it as
-/// text.
+/// Converts a hash field to the record attribute that stores it. A UTF-8 value is marked as text, so that
+/// gRPC clients receive a string instead of raw bytes.
 pub(super) fn field_to_attribute(field: &[u8], value: &[u8]) -> (Name, Value) {
     let kind = if str::from_utf8(value).is_ok() { ValueKind::Text } else { ValueKind::Data };
     (field_to_attribute_name(field), Value { kind, bytes: Bytes::copy_from_slice(value) })
@@ -190,7 +193,8 @@ pub(super) fn field_to_attribute_name(field: &[u8]) -> Name {
         .map_or_else(|| format!("{ESCAPED_FIELD_PREFIX}{}", URL_SAFE_NO_PAD.encode(field)).into(), Name::from)
 }
 
-/// Returns the length of a hash field's attribute name after escaping, in bytes.
+/// Returns the length, in bytes, of the attribute name under which a hash field is stored. This includes any
+/// escaping.
 pub(super) fn attribute_name_len(field: &[u8]) -> usize {
     unescaped_attribute_name(field)
         .map_or(ESCAPED_FIELD_PREFIX.len() + (4 * field.len()).div_ceil(3), str::len)

@@ -27,8 +27,8 @@ pub(super) fn split_object(text: &[u8]) -> Option<ObjectMembers<'_>> {
 /// The name of an object member, and its value as JSON text.
 pub(super) type Member<'a> = (&'a str, &'a [u8]);
 
-/// Removes the members that the JSON array `order` names from `members`, and returns them in that order.
-/// `members` must be sorted by name.
+/// Removes from `members` each member whose name is in `order`, a JSON array of names. Returns the removed
+/// members in that order. `members` must be sorted by name.
 pub(super) fn take_in_order<'a>(order: &str, members: &mut Vec<Member<'a>>) -> Vec<Member<'a>> {
     let mut ordered = Vec::with_capacity(members.len());
     for name in parse_name_array(order) {

@@ -15,12 +15,14 @@ use sojourn_service::service::keys::{KeyContext, KeyStatus, KeyView};
 use super::content::{Content, HashFields, RecordLayout, SetMembers, attribute_name_len};
 use crate::error::{CommandResult, WRONG_TYPE_ERROR, error};
 
+/// The state of one Redis key during a transaction, including the changes that have not been committed yet.
 pub(crate) struct TransactionKey<'r> {
     pub(super) name: &'r [u8],
     pub(super) context: &'r KeyContext<'r>,
     pub(super) stored: StoredState<'r>,
     pub(super) content: Option<Content<'r>>,
-    /// The expiry time that the key's TTL sets, in milliseconds since the Unix epoch.
+    /// The time at which the key's TTL expires, in milliseconds since the Unix epoch. `None` if the key has
+    /// no TTL.
     pub(super) expires_at_ms: Option<u64>,
     pub(super) edits: KeyEdits,
 }
@@ -29,24 +31,24 @@ pub(crate) struct TransactionKey<'r> {
 pub(super) struct StoredState<'r> {
     pub(super) status: KeyStatus,
     pub(super) generation: Generation,
-    /// Whether the record can start a new generation. False for a record that the previous release must be
-    /// able to read.
+    /// Whether the key's record can be reused after the key is deleted or expires. `false` if the record must
+    /// stay readable for the previous release, whose data format does not support reuse.
     pub(super) is_reusable: bool,
-    /// The encoded record, if it is live. A live record has no content if its last field or member was
-    /// removed.
+    /// The key's encoded record, or `None` if the key is not live, for example because it has expired or was
+    /// deleted. The record can be present but empty, if its last hash field or set member was removed.
     pub(super) live_record: Option<&'r Bytes>,
     pub(super) exists: bool,
     pub(super) has_ttl: bool,
     pub(super) layout: RecordLayout,
     pub(super) principal: &'r str,
-    /// The time at which the generation expires regardless of its TTL, in milliseconds since the Unix epoch.
-    /// For an absent key, this is the latest deadline that a new generation may have.
+    /// The time at which the key expires even if its TTL is extended, in milliseconds since the Unix epoch.
+    /// For an absent key, this is the latest such deadline that the key may get when it is created.
     pub(super) absolute_deadline_ms: Option<u64>,
 }
 
 #[derive(Default)]
 pub(super) struct KeyEdits {
-    /// Whether a read command saw the stored state, before the transaction wrote the key.
+    /// Whether a read command used the key before any command of this transaction wrote it.
     pub(super) was_read: bool,
     pub(super) is_written: bool,
     /// Whether the stored content was replaced as a whole, for example by a delete, a rename or a change of
@@ -55,7 +57,8 @@ pub(super) struct KeyEdits {
     /// The names of the hash fields or set members that were written or removed.
     pub(super) changed_names: BTreeSet<Bytes>,
     pub(super) is_ttl_set: bool,
-    /// Whether the expiry was set to a time in the past. This does not count as a delete.
+    /// Whether the transaction made the key expire by setting its expiry time in the past. Unlike a delete,
+    /// this does not count as a logout.
     pub(super) has_expired: bool,
     pub(super) is_deleted: bool,
     /// Whether the key had content when it was deleted.
@@ -81,7 +84,8 @@ impl<'r> TransactionKey<'r> {
         Self { name, context, stored, content: None, expires_at_ms: None, edits: KeyEdits::default() }
     }
 
-    /// Loads the stored state into a key that was created by [`Self::absent`].
+    /// Loads the key's stored content, TTL and status from `key_view`. The key must have just been created by
+    /// [`Self::new_absent`].
     #[inline]
     pub(crate) fn load<'o: 'r>(&mut self, opened: &mut KeyView<'o>) -> CommandResult<()> {
         self.stored.status = opened.status;
@@ -140,7 +144,8 @@ impl<'r> TransactionKey<'r> {
     }
 
     /// Returns the time at which an existing key expires, in milliseconds since the Unix epoch. This is the
-    /// earliest of its TTL, its absolute deadline and the deadline from its namespace's policy.
+    /// earliest of three times: the end of its TTL, the end of its maximum lifetime, and the timeout that its
+    /// namespace's policy sets.
     pub(crate) fn effective_expiry_ms(&self) -> Option<u64> {
         let is_same_generation = self.stored.live_record.is_some() && !self.edits.is_deleted;
         let by_policy = match self.stored.status {
@@ -151,7 +156,8 @@ impl<'r> TransactionKey<'r> {
         [self.expires_at_ms, by_policy, absolute].into_iter().flatten().min()
     }
 
-    /// Sets or removes the TTL, capped at the namespace's maximum. A time in the past expires the key
+    /// Sets the key's expiry time, or removes its TTL if `at_ms` is `None`. If the namespace has a maximum
+    /// TTL, the key expires no later than that in either case. A time in the past expires the key
     /// immediately.
     pub(crate) fn set_expiry(&mut self, at_ms: Option<u64>) {
         let KeyContext { now_ms, limits, .. } = self.context;

@@ -34,8 +34,9 @@ use super::protocol::Reply;
 
 /// The maximum total size of the values that one command or transaction may return, in bytes.
 const REPLY_BYTES_MAX: usize = 64 << 20;
-/// The maximum total size of a transaction's arguments and of the string growth that they cause, in bytes.
-/// Growth counts because a short script or `SETRANGE` command can generate megabytes.
+/// The maximum amount of data that one script or `MULTI` block may pass to its commands, in bytes. If a
+/// command lengthens a string by more than the size of its arguments, the excess counts too, because a short
+/// `SETRANGE` command can generate megabytes.
 const INPUT_BYTES_MAX: usize = 64 << 20;
 
 pub(super) fn check_reply_bytes(bytes: usize) -> CommandResult<()> {
@@ -52,8 +53,8 @@ pub(super) struct Transaction<'r> {
     keys: SmallVec<[TransactionKey<'r>; 1]>,
     /// The position of each key in `keys`, by name. Empty if the transaction has only one key.
     index_by_name: BTreeMap<&'r [u8], usize>,
-    /// The keys that a script used without declaring them. They appear absent, so the run must be discarded
-    /// and repeated.
+    /// The keys that a script used without declaring them in `KEYS`. They were not loaded and appear to be
+    /// absent, so the transaction must be rerun with these keys loaded.
     undeclared_keys: BTreeMap<Bytes, TransactionKey<'r>>,
     reply_bytes: usize,
     input_bytes: usize,
@@ -84,8 +85,8 @@ impl<'r> Transaction<'r> {
         })
     }
 
-    /// Creates a transaction on one key, which the caller then loads in place. The key's state is a large
-    /// struct, and moving it would slow down `GET`.
+    /// Creates a transaction on one key that is not loaded yet. The caller loads the key inside the
+    /// transaction, because the key's state is a large struct and moving it would slow down `GET`.
     #[inline(always)]
     pub(super) fn for_single_key(name: &'r [u8], context: &'r KeyContext<'r>) -> Self {
         let keys = SmallVec::from_buf([TransactionKey::absent(name, context)]);
@@ -128,8 +129,8 @@ impl<'r> Transaction<'r> {
         check_reply_bytes(self.reply_bytes)
     }
 
-    /// Counts `bytes` against the input size limit of a script or `MULTI` block, and fails if the limit is
-    /// exceeded.
+    /// Counts `bytes` against the limit on the data that a script or `MULTI` block may pass to its commands.
+    /// Fails if the limit is exceeded.
     pub(super) fn charge_input(&mut self, bytes: usize) -> CommandResult<()> {
         self.input_bytes += bytes;
         if self.input_bytes > INPUT_BYTES_MAX {
@@ -140,8 +141,9 @@ impl<'r> Transaction<'r> {
         Ok(())
     }
 
-    /// Runs one command of a script or `MULTI` block, and counts its reply against the reply size limit. This
-    /// replaces the charges that the command made while it ran, so that no value is counted twice.
+    /// Runs one command of a script or `MULTI` block, and counts its reply against the reply size limit. Any
+    /// reply bytes that the command itself counted while it ran are subtracted first, so that no value is
+    /// counted twice.
     pub(super) fn run_and_charge_reply(
         &mut self,
         run: impl FnOnce(&mut Self) -> CommandResult<Reply>,
@@ -153,12 +155,13 @@ impl<'r> Transaction<'r> {
         Ok(reply)
     }
 
-    /// Returns the total number of reply and input bytes that have been charged.
+    /// Returns the total size of the transaction's replies and command inputs so far, in bytes.
     pub(super) fn charged_bytes(&self) -> usize {
         self.reply_bytes + self.input_bytes
     }
 
-    /// Returns whether every key that this run used was loaded. If not, the run must be repeated.
+    /// Returns whether every key that the commands used had been loaded. If a script used an undeclared key,
+    /// the result is `false` and the transaction must be rerun.
     pub(super) fn has_all_keys(&self) -> bool {
         self.undeclared_keys.is_empty()
     }

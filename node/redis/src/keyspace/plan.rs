@@ -22,12 +22,13 @@ use super::principal::{principal_in_hash_field, principal_in_value};
 use super::read_history::ReadHistory;
 use crate::rules::{KeyFamilyCounter, KeyRules};
 
-/// The logout rules that the generation tags 1, 2 and 3 stand for. Tag 0 marks keys that were stored before
-/// data format 6.
+/// Maps the tags 1, 2 and 3 to logout rules, which decide whether a deleted key can be written again. When a
+/// key is created, its record stores the tag of its rule. Tag 0 marks keys that were created before data
+/// format 6.
 pub(crate) const RULES_BY_TAG: [AfterDelete; 3] =
     [AfterDelete::Always, AfterDelete::IfSeenAbsent, AfterDelete::Never];
-/// The maximum size of a record's markers for removed fields and members, in bytes. Beyond it, the next write
-/// compacts the record into a new generation.
+/// The maximum space in a record that the markers for removed hash fields and set members may use, in bytes.
+/// Above this limit, the next write compacts the record by rewriting it without the markers.
 const GARBAGE_BYTES_MAX: usize = 32 << 10;
 /// The maximum length of a stored key name, in bytes. A key with a longer name does not appear in `KEYS` and
 /// `SCAN`.
@@ -36,28 +37,32 @@ const LISTED_NAME_BYTES_MAX: usize = 64 << 10;
 /// The side effects to apply after a transaction has committed.
 #[derive(Debug, Default)]
 pub(crate) struct CommitEffects {
-    /// One entry per discarded write: the logout rule that discarded it.
+    /// One entry for each stale write that was discarded because its key had been deleted or logged out. The
+    /// entry is the rule that applied, for the metrics and the log.
     pub(crate) discarded_by_rule: Vec<AfterDelete>,
     pub(crate) deleted_keys: Vec<Bytes>,
     /// The names of the keys whose TTL was set, with their expiry times in milliseconds since the Unix epoch.
     pub(crate) expiring_keys: Vec<(Bytes, u64)>,
 }
 
-/// Computes the writes for one run of a transaction, and applies the logout rules to them.
+/// Converts a transaction's in-memory changes to storage writes. Discards stale writes that would bring back
+/// a logged-out session, as each key's logout rule specifies.
 pub(crate) struct WritePlanner<'a> {
     pub(crate) rules: &'a KeyRules,
     pub(crate) key_families: &'a Mutex<KeyFamilyCounter>,
-    /// The generations that this connection has read, for the `if_seen_absent` rule.
+    /// The version of each key that this connection last read. The `if_seen_absent` logout rule uses it to
+    /// discard a write if the key was deleted after that read.
     pub(crate) read_history: &'a Mutex<ReadHistory>,
     pub(crate) database: u32,
-    /// Whether to collect keyspace events, which is needed only if there are subscribers.
+    /// Whether to collect keyspace notifications. They are needed only if some client is subscribed.
     pub(crate) emits_events: bool,
     pub(crate) effects: CommitEffects,
 }
 
 impl WritePlanner<'_> {
-    /// Records the key in the read history if its rule requires that, and returns the write to commit, if
-    /// any.
+    /// Returns the storage write for the transaction's changes to `key`, or `None` if there is nothing to
+    /// write. If the key's logout rule is `if_seen_absent`, also records what the connection saw of the key,
+    /// so that a later stale write can be detected.
     #[inline]
     pub(super) fn plan(&mut self, key: &mut TransactionKey<'_>) -> Option<KeyWrite> {
         let edits = &key.edits;
@@ -122,8 +127,8 @@ impl WritePlanner<'_> {
         Some(KeyWrite { action, generation: key.stored.generation, now_ms: key.context.now_ms, changes, ttl })
     }
 
-    /// Returns the logout rule that discards this write, or `None` if the write is allowed. A delete is never
-    /// discarded.
+    /// Checks whether this write is a stale write to a deleted or logged-out key. If so, returns the logout
+    /// rule that requires discarding it. Returns `None` if the write is allowed, which a delete always is.
     fn discarding_rule(&self, key: &TransactionKey<'_>, leaves_tombstone: bool) -> Option<AfterDelete> {
         if leaves_tombstone && !key.exists() || sojourn_model::injected_bug!(LateSaveBeginsAnew) {
             return None;
@@ -155,8 +160,9 @@ impl WritePlanner<'_> {
         }
     }
 
-    /// Plans the write for a key that has content, either as a change to the stored generation or as a new
-    /// generation.
+    /// Plans the write for a key that still has content at the end of the transaction. The write either
+    /// updates the stored record, or replaces it with a new generation (a fresh version of the record that
+    /// inherits no old content).
     fn plan_content_write(
         &self,
         key: &TransactionKey<'_>,
@@ -245,8 +251,9 @@ impl WritePlanner<'_> {
         }
     }
 
-    /// Extracts the logged-in user from the content. An empty string means that nobody is logged in. Returns
-    /// `None` if the user cannot be determined, or if the write did not change the relevant field.
+    /// Extracts the name of the logged-in user from a session key's content. An empty string means that
+    /// nobody is logged in. Returns `None` if the user cannot be determined, or if the write did not change
+    /// the field that contains the user name.
     fn extract_principal(
         &self,
         key: &TransactionKey<'_>,
@@ -278,7 +285,8 @@ impl WritePlanner<'_> {
     }
 }
 
-/// Returns the way in which the write starts a new generation, or `None` if it changes the stored generation.
+/// Returns why this write must start a new generation, which replaces the key's whole record. For example,
+/// the key may be new or need compaction. Returns `None` if the write can update the existing record.
 fn choose_succession(
     key: &TransactionKey<'_>,
     content: &Content<'_>,
@@ -309,15 +317,15 @@ fn choose_succession(
     }
 }
 
-/// Returns whether the record of a string key has more than `GARBAGE_BYTES_MAX` of markers for removed
-/// members or fields.
+/// Returns whether a string key's record needs compaction, because the markers for removed JSON members or
+/// hash fields take more than `REMOVAL_MARKER_BYTES_MAX` bytes.
 fn has_excess_markers(key: &TransactionKey<'_>, record: &Bytes) -> bool {
     (key.stored.layout.needs_full_diff || key.edits.is_replaced)
         && record.len() > sum_attribute_bytes(record, |_| true) + GARBAGE_BYTES_MAX
 }
 
-/// Returns the stored size of the fields that this write overwrites or removes, in bytes. Those fields do not
-/// count as garbage yet.
+/// Returns the stored size of the hash fields that this write overwrites or removes, in bytes. The compaction
+/// check needs this size so that it does not mistake those fields for wasted space.
 fn changed_field_bytes(key: &TransactionKey<'_>, record: &Bytes) -> usize {
     sum_attribute_bytes(record, |name| key.edits.changed_names.contains(name.as_bytes()))
 }
@@ -407,13 +415,14 @@ fn set_member_changes(add: Vec<Bytes>, remove: Vec<Bytes>) -> Changes {
     Changes { change_sets: change.into_iter().collect(), ..Changes::default() }
 }
 
-/// Returns the login to write if `principal` differs from the user that the record stores.
+/// Returns the new authentication state to write, or `None` if `principal` is missing, invalid, or the same
+/// user that the record already stores.
 fn login_if_changed(key: &TransactionKey<'_>, principal: Option<String>) -> Option<AuthBlock> {
     build_auth_block(key, principal.filter(|name| name != key.stored.principal)?)
 }
 
-/// Builds the login for `principal`, where an empty name means that nobody is logged in. Returns `None` if
-/// the name is not a valid principal.
+/// Builds a session's authentication state for the user `principal`. An empty name means that nobody is
+/// logged in. Returns `None` if the name is not a valid principal name.
 fn build_auth_block(key: &TransactionKey<'_>, principal: String) -> Option<AuthBlock> {
     (principal.is_empty() || check_principal(&principal).is_ok()).then(|| AuthBlock {
         level: u32::from(!principal.is_empty()),

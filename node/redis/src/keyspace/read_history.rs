@@ -7,21 +7,22 @@ use std::collections::BTreeMap;
 use sojourn_model::session::Generation;
 use xxhash_rust::xxh3::xxh3_128_with_seed;
 
-/// The minimum number of recently read keys that a connection remembers. A typical web request reads only
-/// one.
+/// The number of most recently read keys that a connection is guaranteed to remember, in order to detect
+/// stale writes. A typical web request reads only one key.
 const REMEMBERED_KEYS_MIN: usize = 1_024;
 
+/// The generation (version) of each key at the time when one connection last read it.
 #[derive(Debug, Default)]
 pub(crate) struct ReadHistory {
     recent_reads: BTreeMap<u128, Generation>,
-    /// The previous contents of `recent_reads`. They are dropped all at once, which avoids searching for the
-    /// oldest entry.
+    /// The entries that `recent_reads` contained when it last became full. The oldest entries are evicted by
+    /// dropping this whole map, which is cheaper than tracking the age of each entry.
     older_reads: BTreeMap<u128, Generation>,
 }
 
 impl ReadHistory {
-    /// Records the generation that the connection read. `None` means that the connection saw the key absent,
-    /// or deleted it.
+    /// Records which generation (version) of a key the connection has read. `None` means that the connection
+    /// found the key absent, or deleted it.
     pub(super) fn record_read(&mut self, database: u32, name: &[u8], generation: Option<Generation>) {
         let id = hash_key(database, name);
         self.older_reads.remove(&id);

@@ -8,11 +8,13 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-/// The maximum length of an inline command or a length header, in bytes.
+/// The maximum length of a protocol line, in bytes. A line is either a plain-text (inline) command, or a RESP
+/// header such as `*3` or `$5`.
 const LINE_BYTES_MAX: usize = 64 << 10;
-/// The maximum number of digits in a length header. Without this limit, leading zeros could fill the buffer.
+/// The maximum number of digits in a RESP length header, such as `$5`. Without this limit, a client could
+/// fill the buffer with leading zeros.
 const DIGITS_MAX: usize = 18;
-/// The capacity that the list of argument ranges keeps while a connection is idle.
+/// The capacity to which the parser shrinks its list of argument positions when a connection becomes idle.
 const IDLE_PARTS_CAPACITY: usize = 128;
 const RECEIVE_BUFFER_BYTES: usize = 12 << 10;
 
@@ -32,19 +34,20 @@ pub(crate) struct CommandLimits {
 #[derive(Debug, Default)]
 pub(crate) struct CommandReader {
     input: Vec<u8>,
-    /// The offset in `input` up to which the bytes have been parsed.
+    /// The offset in `receive_buffer` up to which the bytes have been parsed.
     parse_offset: usize,
-    /// The byte range in `input` of each parsed command name and argument.
+    /// The byte range in `receive_buffer` of each parsed command name and argument.
     part_ranges: Vec<Range<usize>>,
-    /// The complete commands, each as a range of indexes into `part_ranges`.
+    /// The fully parsed commands that have not been executed yet. Each command is a range of indexes into
+    /// `argument_ranges`.
     commands: VecDeque<Range<usize>>,
-    /// The index in `part_ranges` at which the incomplete command starts.
+    /// The index in `argument_ranges` of the first entry of the command that is still being received.
     partial_command_start: usize,
-    /// The number of bulk strings that the incomplete command still needs.
+    /// The number of arguments that have yet to be parsed for the command that is still being received.
     parts_left: usize,
     partial_command_bytes: usize,
-    /// The protocol error that follows the complete commands. It is reported once those commands have been
-    /// consumed.
+    /// A protocol error in the input after the last complete command. It is reported only once the commands
+    /// before it have been consumed.
     error: Option<String>,
 }
 
@@ -63,11 +66,11 @@ impl<'a> RawCommand<'a> {
 }
 
 impl CommandReader {
-    /// Drops the consumed bytes, and calls `receive` to append new input. Must be called only when no
-    /// complete command is left.
+    /// Drops the bytes of the consumed commands from the buffer, and calls the closure `receive` to append
+    /// new input. Must be called only after all complete commands have been consumed.
     ///
-    /// An idle connection frees its buffer. Active connections therefore reuse the same few allocations,
-    /// which stay in the CPU cache.
+    /// If no input is left afterward, the buffer is freed. Idle connections therefore need no buffer, and
+    /// active connections reuse the same few allocations, which stay in the CPU cache.
     pub(crate) fn receive<T>(&mut self, receive: impl FnOnce(&mut Vec<u8>) -> T) -> T {
         let consumed = self.part_ranges.first().map_or(self.parse_offset, |part| part.start);
         if consumed > 0 {
@@ -136,8 +139,8 @@ impl CommandReader {
         Ok(())
     }
 
-    /// Parses the array header of a command, or a whole inline command. Returns `false` if the line is
-    /// incomplete.
+    /// Parses the first line of a command, which is either a RESP array header or a whole plain-text (inline)
+    /// command. Returns `false` if the line is incomplete.
     fn begin_command(&mut self, limits: CommandLimits) -> Result<bool, String> {
         let Some((line, line_bytes)) = first_line(&self.input[self.parse_offset..])? else {
             return Ok(false);
@@ -185,8 +188,9 @@ impl CommandReader {
     }
 }
 
-/// Parses a `$<length>` header, and returns the declared length and the header's own length. An invalid
-/// length is returned as `usize::MAX`, so that it fails the size check.
+/// Parses the `$<length>` header of a bulk string. Returns the declared length of the string and the length
+/// of the header, or `None` if the header is incomplete. An invalid length is returned as `usize::MAX`, so
+/// that the caller rejects it as too large.
 #[inline(always)]
 fn parse_bulk_header(input: &[u8]) -> Result<Option<(usize, usize)>, String> {
     let digit = |byte: u8| usize::from(byte - b'0');

@@ -71,7 +71,8 @@ impl Reply {
         size_of::<Self>() + content
     }
 
-    /// Encodes `bytes` as a bulk string and appends it to `out`, without creating a reply.
+    /// Encodes `bytes` as a RESP bulk string and appends it to `out`. This avoids copying the bytes into a
+    /// `Reply` first.
     pub(crate) fn write_bulk(bytes: &[u8], out: &mut Vec<u8>) {
         put_bulk(out, b'$', bytes);
     }

@@ -16,15 +16,17 @@ use super::id_format::{
     UUID_LEN, contains, has_id_format, is_base64url, is_lower_alphanumeric, is_lower_hex, is_uuid, split_tail,
 };
 
-/// The number of bytes at the start of a value that are searched for a library's signature.
+/// The number of bytes at the start of a value that are searched for the JSON structure of a known session
+/// library.
 const SIGNATURE_WINDOW_BYTES: usize = 1024;
-/// The minimum length of the ID that a key must end with to be recognized by a signature in its value.
+/// The minimum length of the ID at the end of a key name. Only if a key ends with such an ID is its value
+/// checked for the JSON structure of a known session library.
 const SIGNATURE_ID_LEN_MIN: usize = 24;
 
 const EXPRESS_PREFIX: &[u8] = b"sess:";
 const SPRING_PREFIX: &[u8] = b"spring:session:sessions:";
 
-/// A session library with a built-in rule.
+/// A web session library whose Redis keys Sojourn recognizes without configuration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum SessionLibrary {
     Aiohttp,
@@ -48,7 +50,8 @@ pub(super) enum SessionLibrary {
 }
 
 impl SessionLibrary {
-    /// Identifies the library that wrote a key. `value` is empty if it is unknown or not a string.
+    /// Identifies the session library that wrote a key, from the key's name and value. The caller passes an
+    /// empty `value` if the value is not available or is not a string.
     pub(super) fn detect(name: &[u8], value: &[u8]) -> Option<Self> {
         detect_by_prefix(name).or_else(|| detect_by_suffix(name)).or_else(|| detect_by_signature(name, value))
     }
@@ -76,7 +79,7 @@ impl SessionLibrary {
     }
 }
 
-/// Detects the libraries whose keys consist of a fixed prefix and an ID.
+/// Identifies a session library whose key names consist of a fixed prefix and a session ID.
 fn detect_by_prefix(name: &[u8]) -> Option<SessionLibrary> {
     let has_format =
         |prefix: &[u8], is_valid_id: fn(&[u8]) -> bool| name.strip_prefix(prefix).is_some_and(is_valid_id);
@@ -103,21 +106,21 @@ fn detect_by_prefix(name: &[u8]) -> Option<SessionLibrary> {
     }
 }
 
-/// Returns whether some PHP configuration can generate `id`. The alphabet has no `_`, which excludes the
-/// `_LOCK` keys.
+/// Returns whether `id` is a valid PHP session ID under any PHP configuration. Such IDs never contain `_`, so
+/// the lock keys of phpredis, which end with `_LOCK`, do not match.
 fn is_php_id(id: &[u8]) -> bool {
     let in_alphabet = |byte: &u8| byte.is_ascii_alphanumeric() || matches!(byte, b',' | b'-');
     (22..=256).contains(&id.len()) && id.iter().all(in_alphabet)
 }
 
-/// Returns whether `id` has the format of PHP's default settings or of its sample `php.ini`. This stricter
-/// check is for prefixes that are too short to be distinctive.
+/// Returns whether `id` is a session ID that PHP generates with its default settings or its sample `php.ini`.
+/// This strict check is used for key prefixes that are too short to identify a library reliably.
 fn is_default_php_id(id: &[u8]) -> bool {
     matches!(id.len(), 26 | 32) && id.iter().all(is_lower_alphanumeric)
 }
 
-/// Detects the libraries whose keys start with an application-defined prefix, and end with a fixed marker and
-/// an ID.
+/// Identifies a session library whose key names start with an application-defined prefix, and end with a
+/// fixed string and a session ID.
 fn detect_by_suffix(name: &[u8]) -> Option<SessionLibrary> {
     let has_format = |marker: &[u8], len: usize, is_valid_id: fn(&[u8]) -> bool| {
         split_tail(name, len).is_some_and(|(head, id)| head.ends_with(marker) && is_valid_id(id))
@@ -142,8 +145,9 @@ fn detect_by_suffix(name: &[u8]) -> Option<SessionLibrary> {
     }
 }
 
-/// Returns whether `name` is a Rack session key, such as `shop:2::` followed by the SHA-256 of the ID. The
-/// `2` is Rack's ID version, so it must not be part of `v2` or `42`.
+/// Returns whether `name` is a Rack session key, such as `shop:2::` followed by the SHA-256 hash of the
+/// session ID. The `2` is the version of Rack's ID format, so a name with `v2::` or `42::` in its place does
+/// not match.
 fn is_rack_key(name: &[u8]) -> bool {
     let Some((head, digest)) = split_tail(name, 64) else { return false };
     let Some(namespace) = head.strip_suffix(b"2::") else { return false };
@@ -166,7 +170,8 @@ fn is_laravel_key(name: &[u8]) -> bool {
     has_prefix && id.iter().all(u8::is_ascii_alphanumeric) && !id.iter().all(is_lower_hex)
 }
 
-/// Detects a library under any key prefix, by the structure of the JSON that it writes.
+/// Identifies a session library by the structure of the JSON value that it writes, regardless of the key's
+/// prefix.
 fn detect_by_signature(name: &[u8], value: &[u8]) -> Option<SessionLibrary> {
     if !value.starts_with(b"{") {
         return None;
@@ -208,7 +213,8 @@ fn strip_trailing_digits(text: &[u8]) -> &[u8] {
     &text[..text.len() - digits]
 }
 
-/// Returns whether `value` is a Better Auth session, which contains the same token that ends the key's name.
+/// Returns whether `value` is a session of the Better Auth library. The `token` member of such a session
+/// equals the last 32 bytes of the key's `name`.
 fn has_better_auth_token(name: &[u8], value: &[u8]) -> bool {
     const TOKEN_MEMBER_PREFIX: &[u8] = br#""token":""#;
     const TOKEN_LEN: usize = 32;
@@ -219,7 +225,7 @@ fn has_better_auth_token(name: &[u8], value: &[u8]) -> bool {
         .any(|window| window.strip_prefix(TOKEN_MEMBER_PREFIX) == Some(token))
 }
 
-/// The paths at which Passport, Django and Spring Security store the logged-in user.
+/// The field paths at which Passport, Django and Spring Security store the logged-in user in a session.
 pub(super) struct PrincipalPaths {
     passport: Vec<String>,
     django: Vec<String>,

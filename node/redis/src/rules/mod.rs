@@ -18,7 +18,9 @@ use sojourn_config::{AfterDelete, PrefixConfig};
 
 use self::builtin::{PrincipalPaths, SessionLibrary};
 
-/// The per-key settings from the `[[redis.prefix]]` sections, with the built-in rules as a fallback.
+/// The settings that apply to each Redis key, such as whether it can be written again after a delete. They
+/// come from the `[[redis.prefix]]` configuration sections, with built-in defaults for well-known session
+/// libraries.
 pub(crate) struct KeyRules {
     logout_rules: PrefixTable<AfterDelete>,
     json_merging: PrefixTable<bool>,
@@ -40,14 +42,15 @@ impl KeyRules {
         }
     }
 
-    /// Returns the logout rule for a key, based only on its name. This runs on every read, so it must not
-    /// allocate.
+    /// Returns the key's logout rule, which decides whether the key can be written again after a delete. Only
+    /// the key's name is considered. This runs on every read, so it must not allocate.
     pub(crate) fn logout_rule(&self, name: &[u8]) -> AfterDelete {
         self.logout_rule_for_value(name, &[])
     }
 
-    /// Returns the logout rule for a string key, based on its name and on any session library signature in
-    /// its value.
+    /// Returns the logout rule of a string key, which decides whether the key can be written again after a
+    /// delete. The rule depends on the key's name, and on whether `value` has the format of a known session
+    /// library.
     pub(crate) fn logout_rule_for_value(&self, name: &[u8], value: &[u8]) -> AfterDelete {
         match self.logout_rules.get(name) {
             Some(configured) => *configured,
@@ -57,19 +60,21 @@ impl KeyRules {
         }
     }
 
-    /// Returns whether a configured prefix sets the key's logout rule, even if it sets the rule to `always`.
+    /// Returns whether the configuration explicitly sets `after_delete` for a prefix of this key. The result
+    /// is also `true` if it sets the default value, `always`.
     pub(crate) fn has_configured_rule(&self, name: &[u8]) -> bool {
         self.logout_rules.get(name).is_some()
     }
 
-    /// Returns whether the key's JSON members are merged individually across regions. No built-in rule
-    /// enables this.
+    /// Returns whether the key's JSON object is stored member by member, so that concurrent changes to
+    /// different members are all kept. Only the configuration can enable this.
     pub(crate) fn merges_json(&self, name: &[u8]) -> bool {
         self.json_merging.get(name).is_some_and(|merges| *merges)
     }
 
-    /// Returns the path to the user name in the key's content, or an empty path if none is known. The first
-    /// element names a top-level member or a hash field. `value` is `None` for a hash.
+    /// Returns the field path at which the key's content stores the logged-in user's name, or an empty path
+    /// if none is known. The first path element is a top-level member or a hash field. `value` is the key's
+    /// string value, or `None` for a hash.
     pub(crate) fn principal_path(&self, name: &[u8], value: Option<&[u8]>) -> &[String] {
         match self.principal_paths.get(name) {
             Some(configured) => configured,
@@ -77,13 +82,15 @@ impl KeyRules {
         }
     }
 
-    /// Returns whether the key's name is stored in its record, for `KEYS` and `SCAN`. The first matching
-    /// prefix decides, so an earlier, longer prefix can exclude some keys.
+    /// Returns whether the key's name is stored in its record, so that `KEYS` and `SCAN` can return it. The
+    /// first matching prefix in the configuration decides. A longer prefix can therefore exclude some keys
+    /// from a shorter prefix that follows it.
     pub(crate) fn is_listed(&self, name: &[u8]) -> bool {
         self.listed.get(name).is_some_and(|listed| *listed)
     }
 
-    /// Returns whether every key that starts with `prefix` is listed.
+    /// Returns whether the names of all keys that start with `prefix` are stored, so that `KEYS` and `SCAN`
+    /// can return all of them.
     pub(crate) fn lists_all_with_prefix(&self, prefix: &[u8]) -> bool {
         for (configured, listed) in &self.listed.0 {
             if prefix.starts_with(configured.as_bytes()) {
@@ -98,7 +105,7 @@ impl KeyRules {
     }
 }
 
-/// The values of one setting by key prefix, in configuration order.
+/// The values of one per-key setting, each with the key prefix that it applies to, in configuration order.
 struct PrefixTable<T>(Vec<(String, T)>);
 
 impl<T> PrefixTable<T> {

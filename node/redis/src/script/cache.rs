@@ -36,7 +36,8 @@ impl ScriptCache {
         hash
     }
 
-    /// Looks up a script. The hash is case-insensitive.
+    /// Returns the source code of the script with the given hexadecimal SHA-1 hash. The hash is
+    /// case-insensitive.
     pub(crate) fn get(&self, hash: &[u8]) -> Option<Bytes> {
         let hash = std::str::from_utf8(hash).ok()?.to_ascii_lowercase();
         self.0.lock().by_hash.get(&hash).cloned()

@@ -4,10 +4,12 @@
 
 use mlua::{Lua, Value};
 
-/// The chunk name that Redis gives to every script.
+/// The name that Redis gives to every compiled Lua script (a *chunk*, in Lua's terms). It appears in error
+/// messages.
 pub(super) const SCRIPT_CHUNK_NAME: &str = "@user_script";
 
-/// An error with a Redis error code, such as `WRONGTYPE`. It reaches the client unchanged.
+/// A script error whose message already starts with a Redis error code, such as `WRONGTYPE`. Unlike other
+/// script errors, it does not get the prefix `ERR`.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub(super) struct CodedError(String);
@@ -51,8 +53,8 @@ fn is_coded_error(error: &mlua::Error) -> bool {
     }
 }
 
-/// Converts a caught error to the value that `pcall` returns. As in Redis 7.0, command errors become plain
-/// strings.
+/// Converts an error that a script has caught with `pcall` to the value that the script receives. As in Redis
+/// 7.0, the error of a Redis command becomes a plain string.
 pub(super) fn convert_caught_error(lua: &Lua, error: Value) -> mlua::Result<Value> {
     match &error {
         Value::Error(error) => lua.create_string(error_message(error)).map(Value::String),
@@ -64,11 +66,11 @@ pub(super) fn convert_caught_error(lua: &Lua, error: Value) -> mlua::Result<Valu
     }
 }
 
-/// Handles an uncaught error as Lua's message handler. Returns a table with the error reply's `text` and the
-/// script's current `line`.
+/// Handles an error that the script did not catch. Lua calls this function before it unwinds the stack.
+/// Returns a table with the `text` of the error reply and the script's current `line`.
 pub(super) fn handle_uncaught_error(lua: &Lua, error: Value) -> mlua::Result<mlua::Table> {
-    /// The number of stack frames to search for the script's frame. Library functions add only a few frames
-    /// above it.
+    /// The maximum number of Lua stack frames to search for the line at which the script failed. A small
+    /// number is enough, because library functions add only a few frames above the script's frame.
     const FRAMES_MAX: usize = 8;
 
     let text = match &error {

@@ -13,11 +13,12 @@ use super::{Deadline, MEMORY_BYTES_MAX, errors, library, limits, sha1_hex, sheba
 use crate::protocol::Reply;
 
 const COMMANDS_PER_SCRIPT_MAX: usize = 10_000;
-/// The maximum size of a script's source, in bytes. Compilation cannot be interrupted, and takes quadratic
-/// time for long chains of `elseif` or `break`.
+/// The maximum size of a script's source code, in bytes. The limit bounds the compile time, because
+/// compilation cannot be interrupted and takes quadratic time for long chains of `elseif` or `break`.
 const SOURCE_BYTES_MAX: usize = 256 << 10;
-/// The maximum heap size of a Lua state that is reused, in bytes. Dropping larger states limits both the
-/// cached compiled scripts and the garbage that counts against the next script's memory limit.
+/// The maximum heap size, in bytes, at which a Lua interpreter is kept for the next script. A larger
+/// interpreter is dropped. This bounds its cache of compiled scripts, and the garbage that counts against the
+/// next script's memory limit.
 const REUSABLE_HEAP_BYTES_MAX: usize = 1 << 20;
 
 thread_local! {
@@ -31,12 +32,12 @@ pub(crate) struct ScriptInvocation<'a> {
     pub(crate) arguments: &'a [&'a [u8]],
 }
 
-/// Runs a script once. `call` executes each command from `redis.call` and `redis.pcall`, and always receives
-/// at least the command name.
+/// Runs a Lua script once. The callback `call` executes each command that the script passes to `redis.call`
+/// or `redis.pcall`. Its argument always contains at least the command name.
 ///
 /// # Errors
-/// Fails if the script exceeded a limit, in which case its writes must be discarded. An error that the script
-/// itself raises is returned as `Ok` with an error reply, and its writes are kept.
+/// Fails if the script exceeded a resource limit, in which case its writes must be discarded. An error that
+/// the script itself raises is returned as `Ok` with an error reply, and its writes are kept.
 pub(crate) fn run(
     script: &ScriptInvocation<'_>,
     deadline: &Deadline,
@@ -72,10 +73,11 @@ fn error_reply(error: mlua::Error) -> Reply {
 }
 
 struct Interpreter {
-    /// The function that `sandbox.lua` returns.
+    /// The Lua function, defined in `sandbox.lua`, that runs a compiled script in isolation from other
+    /// scripts.
     run_sandboxed: Function,
-    /// The compiled scripts by source text. The table is on Lua's heap, so that `REUSABLE_HEAP_BYTES_MAX`
-    /// limits its size.
+    /// The cache of compiled scripts, keyed by source code. The table is on Lua's heap, so that
+    /// `REUSED_INTERPRETER_HEAP_BYTES_MAX` limits its size.
     compiled_scripts: Table,
     lua: Lua,
 }
@@ -178,7 +180,7 @@ fn too_many_commands_message() -> String {
     format!("a script may call at most {COMMANDS_PER_SCRIPT_MAX} commands")
 }
 
-/// Executes and counts the commands of one script.
+/// Executes the Redis commands that one script calls, and enforces the limit on their number.
 struct CommandExecutor<'a> {
     run_command: &'a mut dyn FnMut(&[&[u8]]) -> Reply,
     command_count: usize,

@@ -10,12 +10,12 @@ use std::time::Duration;
 use mlua::{HookTriggers, Lua, VmState};
 use sojourn_base::env::Clock;
 
-/// The time limit for all scripts and commands of one transaction together. It must be well below the TTL of
-/// the transaction's locks.
+/// The maximum total running time of one transaction's scripts and commands. It must be well below the TTL of
+/// the transaction's key locks, so that the locks do not expire before the commit.
 pub(crate) const RUN_TIME_MAX: Duration = Duration::from_secs(1);
 const INSTRUCTIONS_MAX: u32 = 20_000_000;
-/// The number of Lua instructions between two limit checks. It is small enough that even the slowest
-/// instructions overshoot the deadline by less than a second.
+/// The number of Lua instructions that run between two checks of a script's time and instruction limits. It
+/// is small enough that even the slowest instructions overshoot the deadline by less than a second.
 const INSTRUCTIONS_PER_CHECK: u32 = 32;
 
 /// The time at which a transaction's scripts and commands must stop running.
@@ -80,12 +80,13 @@ pub(super) fn start(lua: &Lua, deadline: &Deadline) -> mlua::Result<()> {
     })
 }
 
-/// Fails once the running script has exceeded a limit.
+/// Fails if the running script has exceeded its time limit or its instruction limit.
 pub(super) fn check(lua: &Lua) -> mlua::Result<()> {
     lua.app_data_ref::<ScriptBudget>().map_or(Ok(()), |limits| limits.check())
 }
 
-/// Stops enforcing the limits. Fails if the script exceeded a limit, even if the script caught that error.
+/// Stops enforcing the script's time and instruction limits. Fails if the script exceeded either limit, even
+/// if the script caught that error.
 pub(super) fn finish(lua: &Lua) -> mlua::Result<()> {
     lua.remove_hook();
     lua.remove_app_data::<ScriptBudget>().map_or(Ok(()), |limits| limits.check())

@@ -19,8 +19,8 @@ pub(crate) use interpreter::{ScriptInvocation, check_syntax, run};
 pub(crate) use limits::{Deadline, RUN_TIME_MAX};
 pub(crate) use slots::{ScriptSlot, ScriptSlots};
 
-/// The memory limit of a script, in bytes. It also applies to the script's reply, and to each buffer that a
-/// library builds outside Lua's heap.
+/// The memory limit of a Lua script, in bytes. The same limit applies separately to the script's reply, and
+/// to each buffer that a library such as `cjson` builds outside Lua's heap.
 const MEMORY_BYTES_MAX: usize = 32 << 20;
 
 /// Returns the SHA-1 hash of `text` in hexadecimal. Redis uses this hash to identify scripts, and it is not

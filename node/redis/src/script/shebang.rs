@@ -4,8 +4,8 @@
 
 use crate::protocol::Reply;
 
-/// The script flags that are accepted and ignored, because they concern Redis server states that do not exist
-/// in Sojourn.
+/// The flags in a script's `#!lua` line that are accepted but ignored, because they concern Redis server
+/// states that do not exist in Sojourn.
 const IGNORED_FLAGS: [&str; 4] = ["allow-oom", "allow-stale", "no-cluster", "allow-cross-slot-keys"];
 
 /// Validates and removes the shebang line, and returns the Lua source. Keeps the line break, so that line

@@ -11,18 +11,20 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use crate::error::{CommandResult, error};
 
 const SLOTS_PER_NODE: usize = 8;
-/// The number of scripts that one user can run concurrently. It is below `SLOTS_PER_NODE`, so that one user's
-/// slow scripts cannot block other users.
+/// The maximum number of scripts that one user can run concurrently. It is below the limit per node, so that
+/// one user's slow scripts cannot block other users.
 const SLOTS_PER_USER: usize = 4;
 const ACQUIRE_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(crate) struct ScriptSlots {
     node_semaphore: Arc<Semaphore>,
-    /// One semaphore per user. The map is bounded because only configured users can log in.
+    /// The semaphore that limits each user's concurrent scripts, by user name. The map cannot grow without
+    /// bound, because only configured users can log in.
     user_semaphores: Mutex<BTreeMap<String, Arc<Semaphore>>>,
 }
 
-/// A permit to run one script. Dropping it frees the slot.
+/// A permit to run one script, which counts against the concurrency limits of the user and the node until it
+/// is dropped.
 pub(crate) struct ScriptSlot {
     _permits: [OwnedSemaphorePermit; 2],
 }

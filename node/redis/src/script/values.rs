@@ -9,7 +9,8 @@ use super::number::{format_significant_digits, truncate_to_i64};
 use super::{MEMORY_BYTES_MAX, limits};
 use crate::protocol::Reply;
 
-/// The maximum nesting depth of a script's reply. The limit also stops tables that contain themselves.
+/// The maximum nesting depth of a script's reply. The limit also prevents infinite recursion on a table that
+/// contains itself.
 const DEPTH_MAX: usize = 64;
 /// The number of significant digits that is enough to round-trip any `f64`.
 const ROUND_TRIP_DIGITS: usize = 17;
@@ -59,8 +60,8 @@ pub(super) fn from_lua(lua: &Lua, value: &Value) -> mlua::Result<Reply> {
     ReplyBuilder { lua, bytes_left: MEMORY_BYTES_MAX }.build(value, 0)
 }
 
-/// Builds a reply from a Lua value, and limits its size. A small Lua value can produce a huge reply by
-/// referring to the same string or table many times.
+/// Builds a reply from a Lua value, and limits the reply's size. The limit is needed because a small Lua
+/// value can produce a huge reply, by referring to the same string or table many times.
 struct ReplyBuilder<'a> {
     lua: &'a Lua,
     bytes_left: usize,

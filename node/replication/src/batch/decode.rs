@@ -13,7 +13,8 @@ use super::{
 };
 use crate::varint::{self, Reader};
 
-/// Decodes the batches of one direction of a link, in the order in which they were sent.
+/// Decodes the batches of log entries that arrive on one replication link. Batches must be decoded in the
+/// order in which they were sent.
 ///
 /// After an error, the link must be closed, because the decoder's state may no longer match the encoder's.
 pub struct Decoder {
@@ -113,8 +114,8 @@ impl Decoder {
         Ok(fragment)
     }
 
-    /// Updates the link history for a fragment that was sent in full, exactly as the encoder did. Returns the
-    /// fragment unchanged.
+    /// Updates the link's compression state for a fragment that was sent in full, so that it keeps matching
+    /// the encoder's state. Returns the fragment unchanged.
     fn record_full_fragment(&mut self, fragment: Bytes, seq: u64) -> Bytes {
         if let Some((shape, fields)) = split_fragment(&fragment, seq) {
             self.history.last_hlc = fields.timestamp_hlc;
@@ -151,14 +152,15 @@ fn read_origin_table(reader: &mut Reader, origins: &mut Vec<Origin>) -> Result<(
     Ok(())
 }
 
-/// The header of one entry. All headers of a batch precede its keys and contents.
+/// The header of one log entry in a batch. A batch stores all headers first, then all keys, then all
+/// contents.
 struct EntryHeader {
     flags: u64,
     origin: Origin,
     seq_delta: u64,
     shape_id: Option<u64>,
-    /// The length in bytes of the fragment, or of its last value if the entry has a shape. `None` for the
-    /// last entry, which extends to the end of the batch.
+    /// The length of the entry's fragment in bytes. If the entry has a `shape_id`, this is only the length of
+    /// its last value. `None` for the batch's last entry, which extends to the end of the batch.
     length: Option<usize>,
 }
 

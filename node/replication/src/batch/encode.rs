@@ -15,10 +15,12 @@ use super::{
 };
 use crate::varint;
 
-/// The fastest standard zstd level. Higher levels gain little on inputs as short as a batch.
+/// The zstd level for batches, which is the fastest standard level. Batches are short, so higher levels gain
+/// little.
 const COMPRESSION_LEVEL: i32 = 1;
 
-/// Encodes the batches of one direction of a link, in the order in which they are sent.
+/// Encodes the batches of log entries that this node sends on one replication link. Batches must be sent in
+/// the order in which they were encoded.
 pub struct Encoder {
     context: BatchContext,
     history: LinkHistory,
@@ -57,7 +59,8 @@ impl Encoder {
         out
     }
 
-    /// Returns whether the body starts with an origin table, and the uncompressed body.
+    /// Encodes `entries` as an uncompressed batch body. Returns a flag and the body. The flag is `true` if
+    /// the body starts with a table of the entries' origins.
     fn encode_body(&mut self, entries: &[Arc<LogEntry>]) -> (bool, Vec<u8>) {
         let origins = index_origins(entries, self.context.sender);
         let bytes: usize = entries.iter().map(|entry| entry.fragment.len() + 24).sum();
@@ -97,8 +100,10 @@ impl Encoder {
         (has_table, out)
     }
 
-    /// Appends the entry's fragment, or only its per-entry fields if the receiver already knows its shape.
-    /// Returns the shape ID, if one was used, and the length for the entry's header.
+    /// Appends the entry's fragment to `out`. If the receiver has cached the fragment's shape (the structure
+    /// that it shares with similar fragments), appends only the fields that vary.
+    ///
+    /// Returns the shape ID, if one was used, and the length to write in the entry's header.
     fn encode_content(&mut self, out: &mut Vec<u8>, entry: &LogEntry) -> (Option<u64>, usize) {
         if let Some((shape, fields)) = split_fragment(&entry.fragment, entry.seq) {
             let previous_hlc = std::mem::replace(&mut self.history.last_hlc, fields.timestamp_hlc);
@@ -115,7 +120,8 @@ impl Encoder {
     }
 }
 
-/// Assigns an index to each origin, in order of first appearance. The sender always has index 0.
+/// Numbers the distinct origins (writing nodes) of `entries` in order of first appearance. `sender` always
+/// gets index 0.
 fn index_origins(entries: &[Arc<LogEntry>], sender: Origin) -> BTreeMap<Origin, u64> {
     let mut origins = BTreeMap::from([(sender, 0)]);
     for entry in entries {

@@ -19,11 +19,13 @@ use crate::varint::{self, ReadError, Reader};
 /// The mask for the 48 bits of wall-clock milliseconds in a timestamp.
 const WALL_MS_MASK: u64 = (1 << 48) - 1;
 
-/// The largest difference between two timestamps that is encoded as a single number. Encoding milliseconds
-/// and counter separately would take more bytes for timestamps this close.
+/// The largest difference between two hybrid logical clock timestamps that is encoded as a single varint. A
+/// larger difference is encoded as milliseconds and a logical counter, which would take more bytes for close
+/// timestamps.
 const COMPACT_DELTA_MAX: u64 = 0x3fff;
 
-/// Appends a fragment's per-entry fields. `previous_hlc` is the previous timestamp on the link.
+/// Appends the timestamps, sequence numbers and values of one fragment to `out`. The timestamp is encoded
+/// relative to `previous_hlc`, the last timestamp sent on the link.
 pub(super) fn write_fields(
     out: &mut Vec<u8>,
     shape: &FragmentShape,
@@ -48,8 +50,8 @@ pub(super) fn write_fields(
     }
 }
 
-/// Reads the fields that [`write_fields`] wrote. The last value has `length` bytes, or extends to the end of
-/// the input if `length` is `None`.
+/// Reads the timestamps, sequence numbers and values that [`write_variable_fields`] wrote. The last value has
+/// `length` bytes, or extends to the end of the input if `length` is `None`.
 pub(super) fn read_fields(
     reader: &mut Reader,
     shape: &FragmentShape,
@@ -100,8 +102,8 @@ fn read_timestamp(reader: &mut Reader, previous_hlc: u64) -> Result<u64, ReadErr
     Ok(wall_ms << 16 | read_optional_counter(reader, head & 2 != 0)?)
 }
 
-/// Appends `number`, followed by `counter` unless it is zero. Bit `bit` of `number` must be clear: it is used
-/// to signal that a counter follows.
+/// Appends `number` as a varint, followed by `counter` unless it is zero. The bit at position `bit` of
+/// `number` must be clear, because this function sets it to signal that a counter follows.
 fn write_with_optional_counter(out: &mut Vec<u8>, number: u64, bit: u32, counter: u64) {
     varint::write_varint(out, number | u64::from(counter != 0) << bit);
     if counter != 0 {

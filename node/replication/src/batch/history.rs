@@ -8,17 +8,20 @@ use std::collections::BTreeMap;
 use sojourn_model::session::codec::FragmentShape;
 use sojourn_model::session::{Origin, Partition};
 
-/// The maximum number of cached shapes. The oldest shape is evicted first. A full cache takes at most 1 MiB,
-/// and about a tenth of that with typical attribute names.
+/// The maximum number of fragment shapes that a link caches. A shape is the structure that similar fragments
+/// share, such as their attribute names. A full cache takes at most 1 MiB, and about 100 KiB with typical
+/// attribute names.
 const CACHED_SHAPES_MAX: usize = 1024;
 
 /// The maximum number of (origin, partition) pairs whose last sequence number is cached.
 const CACHED_SEQS_MAX: usize = 32_768;
 
-/// The compression state of one direction of a link.
+/// The recent timestamps, sequence numbers and fragment structures that are used to compress the batches in
+/// one direction of a link.
 #[derive(Default)]
 pub(super) struct LinkHistory {
-    /// The hybrid logical clock timestamp of the last fragment that had a shape.
+    /// The hybrid logical clock timestamp from which the next fragment's timestamp is delta-encoded. Only
+    /// fragments that `split_fragment` can split update it.
     pub(super) last_hlc: u64,
     last_seqs: BTreeMap<(Origin, Partition), u64>,
     shapes_by_id: Vec<FragmentShape>,
@@ -50,7 +53,8 @@ impl LinkHistory {
         self.shapes_by_id.get(usize::try_from(id).ok()?)
     }
 
-    /// Caches the shape of a fragment that was sent in full. Evicts the oldest shape if the cache is full.
+    /// Caches a fragment's structure, so that later fragments with the same structure can refer to it by ID.
+    /// Evicts the oldest entry if the cache is full.
     pub(super) fn cache_shape(&mut self, shape: FragmentShape) {
         if self.ids_by_shape.contains_key(&shape) {
             return;

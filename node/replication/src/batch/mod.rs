@@ -47,10 +47,11 @@ const ENTRY_FLAG_SAME_KEY: u64 = 4;
 const ENTRY_FLAG_HAS_SHAPE: u64 = 8;
 const ORIGIN_INDEX_SHIFT: u32 = 4;
 
-/// The parameters that both ends of a link know in advance, and that batches therefore omit.
+/// The parameters for encoding and decoding batches of log entries. Both ends of a replication link know them
+/// in advance, so batches omit them.
 #[derive(Clone, Copy, Debug)]
 pub struct BatchContext {
-    /// The sending node's replica ID and current incarnation.
+    /// The sending node's replica ID and current incarnation (a number that increases with each restart).
     pub sender: Origin,
     /// The number of partitions in the cluster.
     pub partition_count: u32,

@@ -22,8 +22,9 @@ impl Core {
     }
 }
 
-/// Returns until when the link's backlog throttles local writes. Returns `None` if the backlog is small, or
-/// if the peer is catching up from the log.
+/// Returns the monotonic time until which local writes must wait because of the link's unacknowledged
+/// entries. Returns `None` if there are at most `backlog_bytes_max` bytes of them, or if the peer is catching
+/// up from the log.
 fn throttle_until(link: &Link, backlog_bytes_max: usize) -> Option<Duration> {
     if link.in_flight_bytes + link.send_queue.bytes() <= backlog_bytes_max || !link.catch_up_ranges.is_empty()
     {

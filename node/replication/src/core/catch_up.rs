@@ -10,8 +10,8 @@ use super::link::{CatchUpRange, OutboundEntry, entry_size_bytes};
 use super::{Core, Effect, EventContext, Message};
 
 impl Core {
-    /// Requests the next log page for `peer` if the flow-control window has room. At most one read per peer
-    /// is in flight.
+    /// Requests a log read for the next entries that `peer` is missing, if the link's flow-control window has
+    /// enough free space. At most one read per peer is in flight.
     pub(super) fn request_log_page(&mut self, peer: ReplicaId, context: &mut EventContext<'_>) {
         let config = &self.config;
         let Some(link) = self.peers.get_mut(&peer).and_then(|peer| peer.link.as_mut()) else { return };
@@ -38,7 +38,8 @@ impl Core {
         context.effects.push(Effect::ReadLog { peer, link: link.id, ranges, bytes_max });
     }
 
-    /// Sends a page that was read from the log to the peer, and advances the peer's catch-up ranges.
+    /// Sends a lagging peer the entries that were read from the log for it, and removes them from the ranges
+    /// that it still lacks.
     pub(super) fn on_log_page(
         &mut self,
         to: ReplicaId,
@@ -100,8 +101,8 @@ impl Core {
         }
     }
 
-    /// Schedules the entries `after + 1..=until` of one partition and origin to be sent to `peer` from the
-    /// log.
+    /// Schedules the entries `after_seq + 1..=until_seq` to be read from the log and sent to `peer`. `key`
+    /// selects their partition and origin (writing node).
     pub(super) fn schedule_catch_up(
         &mut self,
         peer: ReplicaId,
@@ -123,8 +124,8 @@ impl Core {
         range.until_seq = range.until_seq.max(until_seq);
     }
 
-    /// Returns whether `peer` must relay the partition's entries: it is in another region, and that region
-    /// has further replicas.
+    /// Returns whether `peer` must forward the partition's entries to the other replicas in its region. That
+    /// is the case if the peer is in a remote region that has more than one replica.
     fn should_relay(&self, peer: ReplicaId, partition: Partition) -> bool {
         let Some(region) = self.topology.region_of(peer) else { return false };
         let replicas = self.topology.replicas(partition).and_then(|regions| regions.get(region));

@@ -11,11 +11,12 @@ use sojourn_model::session::{Dot, Origin, Partition};
 
 use super::{Confirmation, Core, EventContext, Message};
 
-/// The maximum number of confirmations that are kept per origin for resending, at ten bytes each. This is
-/// more than the number of writes that wait at any one time.
+/// The maximum number of write confirmations that are kept per peer for resending, at ten bytes each. The
+/// limit exceeds the number of writes that a peer waits for concurrently.
 const RECENT_CONFIRMATIONS_MAX: usize = 1_024;
 
-/// The most recent confirmations for one incarnation of a peer, oldest first.
+/// The latest confirmations that this node has synced a peer's writes to disk, oldest first. They all belong
+/// to a single run of that peer.
 #[derive(Debug, Default)]
 pub(super) struct RecentConfirmations {
     incarnation: u32,
@@ -33,7 +34,8 @@ impl RecentConfirmations {
         self.dots.drain(..surplus);
     }
 
-    /// Returns the confirmations to resend on a new link to `origin`, if there are any for its incarnation.
+    /// Returns the confirmations to resend on a new link to the peer `origin`. Returns `None` if there are
+    /// none, or if the peer has restarted since it made the writes.
     pub(super) fn to_resend(&self, origin: Origin) -> Option<Confirmation> {
         let should_resend = origin.incarnation == self.incarnation && !self.dots.is_empty();
         should_resend.then(|| Confirmation {
@@ -44,7 +46,8 @@ impl RecentConfirmations {
 }
 
 impl Core {
-    /// Sends confirmations for the `synced` entries to their origins, and records them for resending.
+    /// Notifies the nodes that wrote the `synced` entries that this node has synced them to disk. Keeps the
+    /// confirmations for resending after a reconnect.
     pub(super) fn confirm_to_origins(
         &mut self,
         synced: Vec<(Partition, Dot)>,

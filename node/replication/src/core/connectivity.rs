@@ -17,8 +17,8 @@ use super::Core;
 pub struct RegionConnectivity {
     /// Whether this node has just started, and is still waiting to connect to a majority of its region.
     pub is_awaited: bool,
-    /// The neighbors that this node is not connected to. Empty while it is connected to a majority of its
-    /// region.
+    /// The nodes of this region that this node is not connected to. The list is left empty while this node is
+    /// connected to a majority of the region.
     pub missing: Vec<ReplicaId>,
 }
 

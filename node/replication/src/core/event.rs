@@ -12,11 +12,11 @@ use crate::vectors::PartitionVectors;
 /// An input to the replication core.
 #[derive(Debug)]
 pub enum Event {
-    /// The membership or the layout changed.
+    /// The cluster's membership, or the assignment of partitions to nodes, has changed.
     Topology(Topology),
     /// A link has opened and completed its handshake. It replaces any older link to the same peer.
     Connected {
-        /// The peer's replica ID and current incarnation.
+        /// The peer's replica ID and current incarnation (a number that increases with each restart).
         peer: Origin,
         /// The ID that distinguishes this link from earlier links to the same peer.
         link: u64,
@@ -28,22 +28,25 @@ pub enum Event {
         /// The ID of the closed link.
         link: u64,
     },
-    /// This node has committed these local writes.
+    /// This node has committed new client writes, which must be pushed to its peers.
     Committed(Vec<Arc<LogEntry>>),
-    /// The stream of local writes overflowed, so some writes were never reported to the core.
+    /// Some local writes were not reported to the core, for example because their queue overflowed. The core
+    /// must compare version vectors with its peers to deliver them.
     CommitsSkipped,
-    /// The engine has processed a batch of entries from a peer.
+    /// The storage engine has processed a batch of log entries from a peer.
     EntriesApplied {
         /// The peer that sent the batch.
         from: ReplicaId,
         /// The ID of the link on which the batch arrived.
         link: u64,
-        /// The number of entries in the batch.
+        /// The number of log entries in the batch, including those that the engine did not apply.
         taken: u64,
-        /// The new entries that this node must forward within its region, as their relay.
+        /// The new entries that this node must forward to the other replicas in its region. Empty unless the
+        /// sender asked this node to relay the batch.
         pass_on: Vec<Arc<LogEntry>>,
     },
-    /// These entries, which requested a confirmation, are now synced to this node's disk.
+    /// This node has synced the listed writes to disk. The nodes that accepted them have asked for a
+    /// confirmation.
     EntriesSynced(Vec<(Partition, Dot)>),
     /// A control message has arrived from a peer.
     Received {
@@ -60,54 +63,61 @@ pub enum Event {
         peer: ReplicaId,
         /// The ID of the link that the entries were read for.
         link: u64,
-        /// The entries that were read, and the position reached in each range.
+        /// The log entries that were read, and the last sequence number that was reached in each requested
+        /// range.
         page: LogPage,
     },
     /// The transfer that [`Effect::StartTransfer`] requested has finished or failed.
     TransferEnded {
         /// The partition that was being transferred.
         partition: Partition,
-        /// The writes that the transfer delivered, all of them merged and synced. `None` if the transfer
-        /// ended early.
+        /// The IDs of the newest writes that the transfer delivered, which are now merged and synced to disk.
+        /// `None` if the transfer failed.
         brought: Option<Vec<(Partition, Dot)>>,
     },
     /// The comparison that [`Effect::CompareRecords`] requested has finished, with one result per partition.
     RecordsCompared(Vec<(Partition, RecordComparison)>),
-    /// Reports which features a peer's software version supports. Precedes [`Self::Connected`].
+    /// Reports which features a connecting peer's release supports. The caller delivers this event before
+    /// [`Self::Connected`].
     PeerCapabilities {
         /// The peer that is connecting.
         peer: ReplicaId,
-        /// Whether the peer runs an older version that does not support leases.
+        /// Whether the peer runs an older release that does not support read leases for Redis keys.
         lacks_lease_support: bool,
-        /// Whether the peer can retire origins and reconcile records.
+        /// Whether the peer's release supports the recovery features: removing past runs of nodes from
+        /// version vectors, and transferring only the records that differ.
         supports_recovery: bool,
     },
-    /// Reports whether this node can open connections to a peer. An open link does not prove this if the peer
-    /// dialed it.
+    /// Reports whether this node can open connections to a peer. An open link is no proof, because the peer
+    /// may have opened it.
     DialabilityChanged {
         /// The peer that this node tries to dial.
         peer: ReplicaId,
-        /// The ID of the link that was open during the check.
+        /// The ID of the replication link to the peer that was open when the connection was tested.
         link: u64,
         /// Whether an outgoing connection to the peer has succeeded.
         is_dialable: bool,
     },
-    /// Reports whether this node is serving requests. Only a serving node may own partitions.
+    /// Reports whether this node is serving requests. Only a serving node may become the owner that commits a
+    /// partition's Redis writes.
     ServingChanged(bool),
-    /// A client is reading or writing Redis keys on this node, so the node needs leases.
+    /// A client is reading or writing Redis keys on this node. The node must keep renewing its leases, which
+    /// permit it to serve those keys from its own copy.
     LeasesNeeded,
-    /// The timer set for [`super::Core::wake_at`] has fired.
+    /// The timer that was set for [`super::ReplicationCore::next_tick_at`] has fired, so the core runs its
+    /// periodic work.
     Tick,
 }
 
 /// The result of checking whether a replica has all of this node's records of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RecordComparison {
-    /// The replica has every record that this node has.
+    /// The other replica has all data in this node's records.
     Whole,
     /// The given replica lacks some of this node's data.
     Not(ReplicaId),
-    /// No replica could be queried.
+    /// The comparison could not be completed, because no replica responded or the local records could not be
+    /// read.
     Unknown,
 }
 
@@ -119,12 +129,14 @@ pub enum Message {
         /// The number of entries received since the link was opened.
         entries: u64,
     },
-    /// Confirms that the sender has applied and synced these writes of the receiver.
+    /// Confirms that the sender has applied the listed writes and synced them to disk. The receiver is the
+    /// node that originally accepted the writes.
     Applied(Confirmation),
-    /// Starts a gossip exchange with hashes of the sender's version vectors and digests.
+    /// Starts a gossip exchange. It carries hashes of the sender's version vectors and records, which the
+    /// receiver compares with its own.
     Hashes(GossipHashes),
-    /// The sender's digests of the shared partitions, sent when the version vectors are equal. Empty if all
-    /// digests are equal too.
+    /// One hash of the sender's records per shared partition, sent in reply to a gossip exchange that found
+    /// equal version vectors. Empty if the records are equal too.
     Digests(PartitionDigests),
     /// The sender's version vectors, from which the receiver determines what the sender lacks.
     Vectors {
@@ -133,78 +145,88 @@ pub enum Message {
         /// Whether the receiver must reply with its own version vectors.
         reply_wanted: bool,
     },
-    /// The sender's log no longer has the entries that the receiver lacks in these partitions, so the
-    /// receiver must request a transfer.
+    /// The sender's log no longer has the entries that the receiver lacks in these partitions. The receiver
+    /// must request a copy of the records instead.
     LogTruncated(Vec<Partition>),
-    /// The newest layout version that the sender knows. All earlier messages on the link were sent without
-    /// knowledge of that layout.
+    /// The version of the newest layout (assignment of partitions to nodes) that the sender knows. The sender
+    /// did not know that layout when it sent its earlier messages on this link.
     LayoutVersion(u64),
-    /// Requests the receiver's sync points for some partitions. The receiver responds only if it knows the
-    /// layout.
+    /// Requests the receiver's highest sequence numbers in partitions that are moving to the sender. The
+    /// receiver responds only once it knows the new assignment of partitions.
     SyncRequest {
-        /// The version of the layout that the sender is syncing for.
+        /// The version of the layout (assignment of partitions to nodes) under which the sender gains the
+        /// partitions.
         layout_version: u64,
         /// The partitions to sync, in ascending order.
         partitions: Vec<Partition>,
     },
-    /// The response to a sync request. A node that has all of these entries is in sync with the sender.
+    /// The response to a `SyncRequest`. It lists the log entries that the requesting node must have to be in
+    /// sync with the sender.
     SyncPoint {
-        /// The layout version from the request.
+        /// The `layout_version` of the `SyncRequest` that this message responds to.
         layout_version: u64,
-        /// The sender's highest sequence numbers in each partition, including entries beyond a gap.
+        /// The sender's highest sequence numbers in each partition, even if it is missing some earlier
+        /// entries.
         vectors: PartitionVectors,
     },
-    /// Asks whether the receiver has any of the entries in these gaps of the sender's log.
+    /// Asks whether the receiver has any of the log entries in these ranges, which the sender is missing.
     GapsAsked(Vec<Gap>),
-    /// The response to a gap query: the gaps for which the sender has no entries either.
+    /// The response to `GapsAsked`. It lists the queried ranges of which the sender has no log entries
+    /// either.
     GapsShared(Vec<Gap>),
-    /// The sender's highest sequence numbers in the shared partitions. Includes only those that changed since
-    /// the last report on this link. A heartbeat follows this message.
+    /// Reports the sender's highest sequence numbers in the shared partitions, so that the receiver can tell
+    /// how stale its data is. Includes only the numbers that changed since the last report on this link. A
+    /// heartbeat follows this message.
     Seen(PartitionVectors),
     /// A periodic message that shows liveness, and measures round-trip time and clock skew.
     Heartbeat(Heartbeat),
-    /// Requests a lease from a neighbor.
+    /// Asks another node of the region for a lease, which permits the sender to serve Redis reads from its
+    /// own copy.
     LeaseRequest(LeaseRequest),
     /// The response to a lease request.
     LeaseGrant(LeaseGrant),
-    /// Proposes to retire old origins, and asks the receiver to vote.
+    /// Proposes to remove past runs of nodes (origins) from the version vectors, and asks the receiver to
+    /// vote.
     RetireProposal {
-        /// The number of this voting round, which the vote echoes.
+        /// The number of this voting round. The receiver repeats it in its vote.
         round: u64,
-        /// All retired origins of each partition, including the newly proposed ones.
+        /// The past runs of nodes (origins) that each partition's version vector would omit if the proposal
+        /// passes. Includes the origins that are already retired.
         floors: PartitionFloors,
     },
-    /// The response to a retirement proposal.
+    /// The sender's vote on a proposal to remove past runs of nodes (origins) from the version vectors.
     RetireVote {
-        /// The round number from the proposal.
+        /// The number of the voting round, copied from the proposal.
         round: u64,
-        /// The partitions in which the sender's entries do not match the proposal.
+        /// The partitions for which the sender votes against the proposal, because its log entries do not
+        /// match the proposed ones.
         rejected: Vec<Partition>,
     },
-    /// Announces that the sender has retired these origins.
+    /// Announces that the sender has removed these past runs of nodes (origins) from its version vectors.
     OriginsRetired(PartitionFloors),
-    /// The disk position that the receiver had reached before its last restart, as the sender remembers it.
+    /// The high-water mark that the receiver's disk had reached before its last restart, as the sender
+    /// remembers it. The receiver uses it to detect a restore from an old snapshot.
     PreviousDiskMark(DiskWatermark),
 }
 
 /// Hashes that let two nodes check cheaply whether their shared partitions are identical.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GossipHashes {
-    /// A hash of the version vectors of the shared partitions.
+    /// A hash of the sender's version vectors for the partitions that both nodes replicate.
     pub vectors: u128,
-    /// A hash of the record digests of the shared partitions.
+    /// A combined hash of the sender's records in the partitions that both nodes replicate.
     pub digests: u128,
-    /// Whether the digests differed at the last comparison. If so, the receiver replies even if both hashes
-    /// now match.
+    /// Whether the two nodes' records differed at the last comparison. If so, the receiver replies even if
+    /// they now match, so that the sender can clear the mismatch.
     pub differed: bool,
 }
 
-/// Confirms individual synced entries to the node that wrote them.
+/// Notifies the node that accepted some writes that the sender has synced them to disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Confirmation {
-    /// The incarnation of the receiver that wrote the entries.
+    /// The incarnation (restart number) that the receiver had when it accepted the confirmed writes.
     pub incarnation: u32,
-    /// The partition and sequence number of each confirmed entry.
+    /// The partition and sequence number of each confirmed write.
     pub dots: Vec<(Partition, u64)>,
 }
 
@@ -213,13 +235,15 @@ pub struct Confirmation {
 pub struct Heartbeat {
     /// The send time on the sender's monotonic clock, in microseconds.
     pub sent_us: u64,
-    /// The `sent_us` of the last heartbeat that the sender received, or 0 if it has received none.
+    /// The `sent_at_us` of the last heartbeat that the sender received, or 0 if it has received none. The
+    /// receiver uses it to measure the round-trip time.
     pub echo_us: u64,
-    /// The time between receiving the echoed heartbeat and sending this one, in microseconds.
+    /// How long the sender waited between receiving the peer's last heartbeat and sending this one, in
+    /// microseconds.
     pub held_us: u64,
     /// The sender's wall clock in milliseconds since the Unix epoch, or 0 if not reported.
     pub wall_ms: u64,
-    /// The sender's log sync position: all blocks with a lower number are synced. 0 if not reported.
+    /// The number of the first log block that the sender has not yet synced to disk, or 0 if not reported.
     pub synced_block: u64,
 }
 
@@ -228,7 +252,7 @@ pub struct Heartbeat {
 pub enum CloseReason {
     /// No message arrived within the heartbeat timeout.
     Silent,
-    /// This process was paused, so the messages queued on the link are stale.
+    /// This process was suspended for so long that the messages queued on the link are stale.
     Paused,
     /// The peer is no longer part of the cluster.
     Removed,
@@ -261,9 +285,9 @@ pub enum Effect {
         peer: ReplicaId,
         /// The ID of the link on which the entries will be sent.
         link: u64,
-        /// All ranges of entries that the peer still lacks.
+        /// All ranges of log entries that the peer still lacks.
         ranges: Vec<LogRange>,
-        /// The approximate limit on the total size of the page's fragments, in bytes.
+        /// The approximate maximum size of the entries to read, in bytes.
         bytes_max: usize,
     },
     /// Request a partition's records from a peer, then report [`Event::TransferEnded`].
@@ -273,30 +297,33 @@ pub enum Effect {
         /// The partition to transfer.
         partition: Partition,
     },
-    /// This node has all entries that it needs for a layout. Fetch the rest of any partial records, make the
-    /// data durable, and then notify the membership. The effect repeats until the membership records the
-    /// sync.
+    /// This node has received all log entries for the partitions that rebalancing assigns to it. Fetch any
+    /// records that are still incomplete, make the data durable, and then report the sync to the membership
+    /// module. The core repeats this effect until the membership records the sync.
     Synced {
-        /// The version of the layout that this node has synced for.
+        /// The version of the layout (assignment of partitions to nodes) under which this node gains the
+        /// partitions.
         layout_version: u64,
         /// The partitions that were synced.
         partitions: Vec<Partition>,
     },
-    /// Check that a replica has all of this node's records of these handed-over partitions, then report
-    /// [`Event::RecordsCompared`].
+    /// Check that another replica has all of this node's records in these partitions, which have moved to
+    /// other nodes. Then report [`Event::RecordsCompared`].
     CompareRecords(Vec<Partition>),
-    /// Drop these partitions immediately. From then on, this node stores none of their data.
+    /// Delete the local data of these partitions, which have moved to other nodes.
     Release(Vec<Partition>),
-    /// Remove these retired origins from the version vectors.
+    /// Remove these past runs of nodes (origins) from the version vectors, because their writes have reached
+    /// every replica.
     RetireOrigins(PartitionFloors),
-    /// Pass the disk position that a peer remembers for this node to the engine, which checks for a restored
-    /// snapshot.
+    /// Check whether this node's disk was restored from an old snapshot. The value is the high-water mark
+    /// that the disk had reached before the restart, as a peer remembers it.
     CheckDiskRollback(DiskWatermark),
-    /// Skip a gap whose entries no node has anymore.
+    /// Skip a range of missing log entries that no node has anymore, so that the version vector can advance.
     PassOver(Gap),
-    /// Set the deadline until which the engine may serve its local data.
+    /// Set the time until which this node's local data is recent enough to serve requests.
     SetServingDeadline {
-        /// The deadline on the monotonic clock, from [`super::Core::serving_deadline`].
+        /// The monotonic time at which the node must stop serving, as
+        /// [`super::ReplicationCore::serving_deadline`] returns it.
         until: Duration,
     },
     /// Block local writes while the region's replicas catch up.
@@ -304,7 +331,7 @@ pub enum Effect {
         /// The monotonic time until which writes are blocked. Zero unblocks them.
         until: Duration,
     },
-    /// Pass a new verdict on this node's wall clock to the engine.
+    /// Notify the storage engine of a new verdict on whether this node's wall clock can be trusted.
     Clock(ClockVerdict),
     /// Close the link to a peer. The link may be reopened later.
     Close {

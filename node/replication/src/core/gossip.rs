@@ -19,7 +19,8 @@ use super::{Core, EventContext, GossipHashes, LocalState, Message, Stall};
 use crate::vectors::{self, PartitionVectors};
 
 impl Core {
-    /// Starts a gossip round with a few random peers, and advances any partition handover.
+    /// Starts a gossip round with a few random peers. Also continues handing over the partitions that have
+    /// moved to other nodes.
     pub(super) fn start_gossip_round(&mut self, context: &mut EventContext<'_>) {
         let interval_ms = self.config.gossip_interval_ms;
         // Add up to 25% of jitter in either direction, so that the nodes' rounds do not synchronize.
@@ -41,8 +42,8 @@ impl Core {
         self.advance_handover(context);
     }
 
-    /// Sends this node's version vectors to `peer`. The peer's next vectors are then treated as on a new
-    /// link, so missing entries can be sent without waiting for a stall.
+    /// Sends this node's version vectors to `peer`. When the peer's vectors next arrive, this node may send
+    /// the missing entries immediately, instead of first waiting for `gossip_stall_ms`.
     pub(super) fn start_vector_exchange(
         &mut self,
         peer: ReplicaId,
@@ -55,7 +56,7 @@ impl Core {
         context.send(peer, Message::Vectors { vectors, reply_wanted });
     }
 
-    /// Calls [`Core::start_vector_exchange`] for every peer.
+    /// Sends this node's version vectors to every connected peer, and asks each peer to reply with its own.
     pub(super) fn exchange_vectors_with_all_peers(&mut self, context: &mut EventContext<'_>) {
         let peers: Vec<ReplicaId> = self.peers.keys().copied().collect();
         for peer in peers {
@@ -68,7 +69,8 @@ impl Core {
         shared.iter().map(|partition| (*partition, local_state.vector(*partition))).collect()
     }
 
-    /// Handles the hashes with which a peer starts a gossip exchange.
+    /// Compares a gossiping peer's hashes with the local ones. If the version vectors differ, replies with
+    /// this node's vectors. Otherwise, compares the record hashes.
     pub(super) fn on_gossip_hashes(
         &mut self,
         from: ReplicaId,
@@ -149,8 +151,9 @@ impl Core {
         self.flush(from, context);
     }
 
-    /// Returns whether to send a peer the entries `seq + 1..=until` of one partition and origin now. Also
-    /// tracks how long the peer has been stalled at `seq`.
+    /// Returns whether to send peer `to` its missing entries `seq + 1..=until` now. `key` selects their
+    /// partition and origin (writing node). As a side effect, tracks how long the peer has been stuck at
+    /// `seq`.
     fn should_start_catch_up(
         &mut self,
         to: ReplicaId,
@@ -178,8 +181,8 @@ impl Core {
         send_immediately || stalled
     }
 
-    /// Returns whether this node is the one that sends the origin's missing entries to `to` without waiting
-    /// for a stall.
+    /// Returns whether this node is responsible for immediately sending peer `to` the entries that it lacks
+    /// from `origin`. Other nodes send them only after the peer has stopped making progress.
     fn is_designated_sender(&self, to: ReplicaId, (partition, origin): (Partition, Origin)) -> bool {
         let local_region = self.topology.region();
         let peer_region = self.topology.region_of(to);
@@ -198,8 +201,8 @@ impl Core {
         is_relay && self.is_cross_region_sender(partition, origin)
     }
 
-    /// Returns whether this node should send an origin's entries to the neighbor `to`. The node that wrote
-    /// them sends them if it can. Otherwise, one of the region's other replicas is chosen by hash.
+    /// Returns whether this node should send the entries written by `origin` to `to`, a node in the same
+    /// region. The writer sends them if it can. Otherwise, another replica in the region is chosen by hash.
     fn is_sender_for_neighbor(&self, to: ReplicaId, partition: Partition, origin: Origin) -> bool {
         let me = self.topology.me().replica;
         if origin.replica == me || !self.topology.serves(me, partition) {
@@ -218,8 +221,8 @@ impl Core {
         link.is_some_and(|link| link.catch_up_ranges.contains_key(&key))
     }
 
-    /// Returns whether this node should send an origin's entries to other regions. The node that wrote them
-    /// sends them. While that node is unreachable, one replica in its region takes over.
+    /// Returns whether this node should send the entries written by `origin` to other regions. Normally, the
+    /// writer sends them. While the writer is unreachable, one replica in its region takes over.
     fn is_cross_region_sender(&self, partition: Partition, origin: Origin) -> bool {
         let me = self.topology.me().replica;
         if origin.replica == me {

@@ -12,10 +12,11 @@ use super::{Heartbeat, LocalState};
 use crate::config::ReplicationConfig;
 use crate::vectors::PartitionVectors;
 
-/// The buffer space that an entry takes in addition to its fragment, in bytes.
+/// The fixed number of bytes that each log entry counts against a send buffer's limit, in addition to its
+/// payload.
 const ENTRY_OVERHEAD_BYTES: usize = 64;
 
-/// Returns the number of bytes that an entry counts against a buffer's limit.
+/// Returns the number of bytes that a log entry counts against a send buffer's limit.
 pub(super) fn entry_size_bytes(entry: &LogEntry) -> usize {
     entry.fragment.len() + ENTRY_OVERHEAD_BYTES
 }
@@ -35,19 +36,20 @@ pub(super) enum DeliveryPath {
     CatchUpFromLog,
 }
 
-/// A range of one origin's entries that must be read from the log and sent to a peer.
+/// A range of sequence numbers that a lagging peer lacks. The entries must be read from the log and sent to
+/// the peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct CatchUpRange {
-    /// The sequence number after which the range starts. It advances as entries are sent.
+    /// The exclusive start of the range, as a sequence number. It advances as entries are sent.
     pub(super) after_seq: u64,
     /// The last sequence number in the range.
     pub(super) until_seq: u64,
     pub(super) should_relay: bool,
-    /// When the peer was first known to lack an entry in this range.
+    /// The monotonic time at which this node first noticed that the peer lacks an entry in this range.
     pub(super) missing_since: Duration,
 }
 
-/// Entries that are waiting for room in the flow-control window, oldest first.
+/// A queue of log entries that are waiting to be sent to a peer, oldest first.
 #[derive(Default)]
 pub(super) struct SendQueue {
     entries: VecDeque<OutboundEntry>,
@@ -79,8 +81,9 @@ impl SendQueue {
         }
     }
 
-    /// Removes and returns the next batch: consecutive entries with the same relay flag, up to `bytes_max` in
-    /// total. With `may_exceed`, the first entry may have any size.
+    /// Removes and returns the next batch of entries, which all have the same `peer_should_relay` value and
+    /// total at most `bytes_max` bytes. If `may_exceed` is `true`, the first entry is taken even if it is
+    /// larger than that.
     fn take_batch(
         &mut self,
         bytes_max: usize,
@@ -114,8 +117,8 @@ impl SendQueue {
 pub(super) struct Link {
     pub(super) id: u64,
     pub(super) send_queue: SendQueue,
-    /// Copies of urgent entries, which are sent ahead of `send_queue` and of catch-up. See the `priority`
-    /// module.
+    /// Copies of urgent entries, such as revocations. They are sent before `send_queue` and before entries
+    /// from the log, so that a backlog does not delay them.
     pub(super) urgent_queue: SendQueue,
     pub(super) in_flight: VecDeque<OutboundEntry>,
     pub(super) in_flight_bytes: usize,
@@ -124,23 +127,27 @@ pub(super) struct Link {
     pub(super) last_ack_at: Duration,
     /// The number of entries received from the peer since the link was opened.
     pub(super) entries_received: u64,
-    /// When the send buffer overflowed. While this is set, new entries reach the peer from the log instead of
-    /// being queued.
+    /// The monotonic time at which the send buffer overflowed, or `None` if the peer is keeping up. While it
+    /// is set, new entries are not queued, and are later sent from the log instead.
     pub(super) lagging_since: Option<Duration>,
     pub(super) catch_up_ranges: BTreeMap<(Partition, Origin), CatchUpRange>,
-    /// The buffer space that is reserved for the log page being read, or `None` if no read is in flight.
+    /// The send buffer space that is reserved for the result of an in-flight log read, in bytes. `None` if no
+    /// read is in flight.
     pub(super) reserved_read_bytes: Option<usize>,
     /// The highest sequence numbers that this node has reported with its heartbeats on this link.
     pub(super) reported_vectors: PartitionVectors,
-    /// Whether the peer's version vectors have been compared since this node last started a vector exchange.
+    /// Whether this node has compared the peer's version vectors with its own since it last started an
+    /// exchange of vectors.
     pub(super) has_compared_vectors: bool,
     /// Whether the peer has sent its version vectors on this link.
     pub(super) has_received_vectors: bool,
-    /// Whether this node can open connections to the peer, which it needs to forward requests.
+    /// Whether this node can open connections to the peer. Forwarding requests to the peer requires such a
+    /// connection.
     pub(super) is_dialable: bool,
     pub(super) last_message_at: Duration,
     pub(super) round_trip: Option<Duration>,
-    /// The `sent_us` of the peer's last heartbeat, and the local time at which it arrived.
+    /// The `sent_at_us` of the peer's last heartbeat, and the local monotonic time at which that heartbeat
+    /// arrived. `None` before the first heartbeat.
     heartbeat_to_echo: Option<(u64, Duration)>,
 }
 
@@ -176,11 +183,11 @@ impl Link {
             + self.reserved_read_bytes.unwrap_or(0)
     }
 
-    /// Queues an entry. If the buffer is full, records only the entry's position, so that it is sent from the
-    /// log later.
+    /// Queues an entry for sending. If the buffer is full, records only the entry's sequence number, so that
+    /// the entry is later sent from the log.
     ///
-    /// With `in_order`, the entry never overtakes entries of the same origin that are still to be sent from
-    /// the log.
+    /// If `in_order` is `true`, the entry never overtakes earlier entries from the same writing node that are
+    /// still to be sent from the log.
     pub(super) fn enqueue(
         &mut self,
         partition: Partition,
@@ -203,7 +210,7 @@ impl Link {
         DeliveryPath::SendQueue
     }
 
-    /// Adds an entry's position to the ranges that must be sent from the log.
+    /// Adds an entry's sequence number to the ranges that must be read from the log and sent to the peer.
     fn add_to_catch_up(&mut self, partition: Partition, outbound: &OutboundEntry) {
         let seq = outbound.entry.seq;
         let should_relay = outbound.should_relay;
@@ -218,8 +225,9 @@ impl Link {
         range.should_relay |= should_relay;
     }
 
-    /// Removes the next batch that may be sent, marks it as in flight, and returns it with its relay flag.
-    /// Urgent entries go first and ignore the flow-control window.
+    /// Removes the next batch that may be sent, and marks it as in flight. Returns its entries, and whether
+    /// the peer must forward them within its region. Urgent entries, such as revocations, go first and ignore
+    /// the flow-control window.
     pub(super) fn take_batch(&mut self, config: &ReplicationConfig) -> Option<(Vec<Arc<LogEntry>>, bool)> {
         let batch = if self.urgent_queue.front().is_some() {
             self.urgent_queue.take_batch(usize::MAX, true, config)
@@ -240,8 +248,9 @@ impl Link {
         self.in_flight.push_back(outbound);
     }
 
-    /// Applies a cumulative acknowledgment, and returns the newly acknowledged entries. Returns `None` if the
-    /// count has decreased or exceeds the number of entries sent.
+    /// Applies the peer's acknowledgment of the first `entries` entries sent on this link, and returns the
+    /// newly acknowledged ones. Returns `None` if that count has decreased or exceeds the number of entries
+    /// sent.
     pub(super) fn apply_ack(&mut self, entries: u64, now: Duration) -> Option<Vec<OutboundEntry>> {
         let newly_acked = entries.checked_sub(self.entries_acked)?;
         let newly_acked =
@@ -253,7 +262,8 @@ impl Link {
         Some(acked)
     }
 
-    /// Builds the next heartbeat for this link, which echoes the last one received.
+    /// Builds the next heartbeat for this link. It includes the send time of the peer's last heartbeat, so
+    /// that the peer can measure the round-trip time.
     pub(super) fn build_heartbeat(&self, now: Now, engine: &dyn LocalState) -> Heartbeat {
         let echo_delay = |at: Duration| now.monotonic.saturating_sub(at);
         let (echo_us, echo_delay) =
@@ -267,8 +277,8 @@ impl Link {
         }
     }
 
-    /// Records a received heartbeat, and returns the round-trip time that it measures. Returns `None` if the
-    /// heartbeat has no echo.
+    /// Records a received heartbeat, and returns the measured round-trip time. Returns `None` if the peer has
+    /// not yet received a heartbeat from this node, because the measurement needs one.
     pub(super) fn record_heartbeat(&mut self, beat: Heartbeat, now: Duration) -> Option<Duration> {
         self.heartbeat_to_echo = Some((beat.sent_us, now));
         if beat.echo_us == 0 {
@@ -286,7 +296,8 @@ impl Link {
         self.heartbeat_to_echo.is_none()
     }
 
-    /// Consumes the link and returns its in-flight and queued entries, for rerouting.
+    /// Consumes the link and returns its in-flight and queued entries, so that they can be sent through
+    /// another peer.
     pub(super) fn into_unacked_entries(self) -> impl Iterator<Item = OutboundEntry> {
         self.in_flight.into_iter().chain(self.send_queue.entries)
     }

@@ -90,13 +90,14 @@ use self::sync::LayoutSync;
 use super::config::ReplicationConfig;
 use super::vectors::PartitionVectors;
 
-/// A read-only view of the data that this node's engine stores.
+/// A read-only view of the data in this node's storage engine.
 pub trait LocalState {
-    /// Returns the partition's version vector, which covers each origin's entries up to its first gap.
+    /// Returns the partition's version vector. For each origin (one run of a writing node), it has the
+    /// sequence number up to which this node has received every entry.
     fn vector(&self, partition: Partition) -> VersionVector;
 
-    /// Returns how many of the entries in `wanted` this node lacks in the partition. Entries of retired
-    /// origins never count as missing.
+    /// Returns how many of the log entries in `wanted` this node lacks in the partition. Ignores retired
+    /// origins, which are past runs of nodes whose writes have reached every replica.
     fn count_missing(&self, partition: Partition, wanted: &VersionVector) -> u64 {
         let local = self.vector(partition);
         let retired = self.retired_origins(partition);
@@ -104,26 +105,30 @@ pub trait LocalState {
         wanted.map(|(origin, seq)| seq.saturating_sub(local.get(origin))).fold(0, u64::saturating_add)
     }
 
-    /// Returns the partition's retired origins, which its version vector omits.
+    /// Returns the partition's retired origins: the past runs of nodes whose writes have reached every
+    /// replica. The version vector omits them.
     fn retired_origins(&self, partition: Partition) -> RetiredOrigins;
 
-    /// Returns the origins that have deferred entries, whose timestamps are still too far in the future.
+    /// Returns the origins (writing nodes) of the log entries that this node is holding back because their
+    /// timestamps are too far in the future.
     fn deferred_origins(&self) -> BTreeSet<Origin>;
 
-    /// Returns the highest sequence number received from each origin in the partition, including entries
-    /// beyond a gap.
+    /// Returns the highest sequence number received from each origin (writing node) in the partition, even if
+    /// some earlier entries are still missing.
     fn seen(&self, partition: Partition) -> VersionVector;
 
-    /// Returns the first gap in the entries of each origin, for all partitions.
+    /// Returns the first range of missing log entries for each partition and origin (writing node). A range
+    /// counts only if a later entry has arrived.
     fn gaps(&self) -> Vec<Gap>;
 
-    /// Returns whether this node has any of the entries in a peer's `gap`.
+    /// Returns whether this node has any of the log entries in `gap`, a range that a peer is missing.
     fn holds_any(&self, gap: Gap) -> bool;
 
     /// Returns a hash of all records in the partition.
     fn digest(&self, partition: Partition) -> u128;
 
-    /// Returns the log's sync position: all blocks with a lower number survive a power loss.
+    /// Returns the number of the first log block that is not yet synced to disk. All earlier blocks survive a
+    /// power loss.
     fn synced_block(&self) -> u64;
 
     /// Returns whether this node stores any data of the partition.
@@ -135,71 +140,82 @@ pub struct Core {
     config: ReplicationConfig,
     topology: Topology,
     peers: BTreeMap<ReplicaId, Peer>,
-    /// The incoming transfers in progress, with the source replica for each partition.
+    /// The partitions that this node is currently copying from a peer, each with the ID of that peer.
     active_transfers: BTreeMap<Partition, ReplicaId>,
-    /// The transfers that are waiting for a free slot, with the source replica for each partition.
+    /// The partitions to copy from a peer once fewer than `transfers_max` transfers are running, each with
+    /// the ID of that peer.
     queued_transfers: BTreeMap<Partition, ReplicaId>,
-    /// The progress of syncing the partitions that this node gains in the next layout.
+    /// The progress of copying the partitions that rebalancing assigns to this node. `None` if there are no
+    /// such partitions.
     layout_sync: Option<LayoutSync>,
-    /// The gaps in this node's log that are still unfilled.
+    /// The ranges of log entries that this node still lacks, although later entries have arrived.
     open_gaps: BTreeMap<Gap, OpenGap>,
-    /// The peers and partitions whose digests differ from this node's although the version vectors are equal.
+    /// The partitions whose record hashes differ from a peer's although both nodes have received the same
+    /// writes, keyed by peer and partition.
     digest_mismatches: BTreeMap<(ReplicaId, Partition), DigestMismatch>,
-    /// The repair state of each partition that was transferred because its digests differed.
+    /// The repair state of each partition that was copied from a peer because the two nodes' record hashes
+    /// differed.
     repairs: BTreeMap<Partition, RepairState>,
-    /// The partitions that this node no longer replicates, and whose replicas have all confirmed having this
-    /// node's entries. The value is the time since which that has been true without interruption.
+    /// The partitions that have moved to other nodes, and whose replicas have all confirmed having this
+    /// node's log entries. The value is the monotonic time since which that has been true without
+    /// interruption.
     handed_over_since: BTreeMap<Partition, Duration>,
-    /// Whether the records of handed-over partitions are currently being compared with a replica's.
+    /// Whether this node is currently checking that another replica has all records of the partitions that it
+    /// is about to delete.
     is_comparing_records: bool,
     next_gossip_at: Duration,
     next_heartbeat_at: Duration,
     clock_monitor: ClockMonitor,
     /// Whether this node has been connected to a majority of its region at any time since it started.
     has_reached_region_majority: bool,
-    /// The time at which a starting node stops waiting to connect to a majority of its region.
+    /// The monotonic time at which a starting node stops waiting to connect to a majority of the nodes in its
+    /// region.
     region_majority_deadline: Duration,
     leases: Leases,
     readiness: Readiness,
     retirement: RetirementRound,
     recent_urgent_entries: RecentUrgentEntries,
-    /// The throttling deadline that was last emitted in [`Effect::Throttle`].
+    /// The monotonic time until which local writes are blocked, as last emitted in [`Effect::Throttle`].
     throttled_until: Duration,
 }
 
 /// This node's replication state for one peer, which persists across reconnects.
 struct Peer {
     link: Option<Link>,
-    /// The peer's origin (replica ID and incarnation) on its most recent link.
+    /// The replica ID and incarnation (restart number) that the peer reported on its most recent link.
     origin: Option<Origin>,
-    /// Whether the peer's software version can retire origins and reconcile records.
+    /// Whether the peer's release supports the recovery features: removing past runs of nodes from version
+    /// vectors, and transferring only the records that differ.
     supports_recovery: bool,
-    /// The log sync position in the last heartbeat of the peer's current incarnation.
+    /// The first log block that the peer has not yet synced to disk, according to its latest heartbeat. Reset
+    /// when the peer restarts.
     synced_block: u64,
-    /// The disk position that the peer had reached before its current incarnation started.
+    /// The high-water mark that the peer's disk had reached before the peer's last restart. The peer uses it
+    /// to detect a restore from an old snapshot.
     previous_disk_mark: DiskWatermark,
-    /// When the last message arrived on the most recent closed link that had exchanged version vectors.
+    /// The monotonic time of the last message on the peer's previous link. Links that closed before the peer
+    /// sent its version vectors do not count.
     previous_link_last_message_at: Duration,
     /// The partitions that both this node and the peer replicate.
     shared_partitions: Vec<Partition>,
-    /// The entries that need not be sent again, because the peer has acknowledged them or included them in
-    /// its version vectors.
+    /// The log entries that need not be sent to the peer again, because it has acknowledged them or included
+    /// them in its version vectors.
     delivered_vectors: PartitionVectors,
-    /// The entries that the peer's own version vectors are known to cover. An acknowledgment is not enough,
-    /// because the peer may have deferred or rejected the entry.
+    /// The log entries that the peer has applied, according to its own version vectors. Acknowledged entries
+    /// do not count, because the peer also acknowledges entries that it holds back or rejects.
     confirmed_vectors: PartitionVectors,
-    /// The latest entries that the peer has reported, with the time of each report.
+    /// Tracks the last time at which this node had all of the peer's log entries.
     freshness: PeerFreshness,
-    /// The peer's position in each partition and origin in which it was behind at the last comparison of
-    /// version vectors.
+    /// How far the peer has progressed, and since when, for each partition and origin (writing node) in which
+    /// it was behind at the last comparison of version vectors.
     stalls: BTreeMap<(Partition, Origin), Stall>,
-    /// The most recent confirmations that this node has issued for the peer's writes.
+    /// The most recent confirmations that this node has synced the peer's writes to disk, kept for resending
+    /// after a reconnect.
     recent_confirmations: RecentConfirmations,
     disconnected_since: Duration,
 }
 
-/// The sequence number that a lagging peer has reached for one origin, and the time since which it has not
-/// advanced.
+/// Measures how long a lagging peer has been stuck at the same sequence number of one origin (writing node).
 struct Stall {
     seq: u64,
     since: Duration,
@@ -266,14 +282,15 @@ impl Core {
         core
     }
 
-    /// Returns the current verdict on this node's wall clock. The caller passes it to the engine at startup.
-    /// Later changes are emitted as [`Effect::Clock`].
+    /// Returns whether this node's wall clock can be trusted, and its estimated offset. The caller passes
+    /// this verdict to the storage engine at startup. Later changes are emitted as [`Effect::Clock`].
     #[must_use]
     pub fn clock_verdict(&self) -> ClockVerdict {
         self.clock_monitor.verdict()
     }
 
-    /// Returns the monotonic time at which the caller must deliver the next [`Event::Tick`].
+    /// Returns the monotonic time at which the core's next timer expires. The caller must then deliver
+    /// [`Event::Tick`].
     #[must_use]
     pub fn wake_at(&self) -> Duration {
         self.next_gossip_at.min(self.next_heartbeat_at).min(self.leases.wake_at())
@@ -359,8 +376,8 @@ impl Core {
         self.request_sync_points(context);
     }
 
-    /// Updates each peer's shared partitions from the topology, and adds new peers. Returns the peers whose
-    /// shared partitions changed.
+    /// Recomputes which partitions this node shares with each peer, and starts tracking new peers. Returns
+    /// the peers whose shared partitions changed.
     fn update_peers(&mut self, now: Duration) -> Vec<ReplicaId> {
         let mut changed = Vec::new();
         for id in self.topology.peers() {
@@ -543,7 +560,8 @@ impl Core {
     }
 }
 
-/// Returns how long after startup it can take a running peer to connect and send a heartbeat.
+/// Returns the longest time that a running peer needs to connect to a newly started node and send it a
+/// heartbeat.
 fn startup_connect_timeout(config: &ReplicationConfig) -> Duration {
     Duration::from_millis(config.reconnect_ms_max + 2 * config.heartbeat_ms)
 }

@@ -22,10 +22,11 @@ pub struct PeerState {
     pub replica: ReplicaId,
     /// Whether a link to the peer is open.
     pub connected: bool,
-    /// Whether the peer is catching up from the log because its send buffer overflowed.
+    /// Whether this node's send buffer for the peer has overflowed, so that the peer is catching up from the
+    /// log.
     pub lagging: bool,
-    /// The number of entries in shared partitions that the peer is not known to have. For a connected peer,
-    /// this counts the entries that are queued, in flight or scheduled for catch-up.
+    /// The number of log entries that the peer should have but is not known to have. For a connected peer,
+    /// these are the entries that are queued, in flight, or waiting to be read from the log.
     pub lag_entries: u64,
     /// How long the oldest undelivered entry has waited, in milliseconds. For a disconnected peer, this is
     /// the time since it disconnected.
@@ -37,8 +38,8 @@ pub struct PeerState {
 }
 
 impl Core {
-    /// Returns whether `peer` has reported having every entry in `wanted`. Always `false` without an open
-    /// link, because the peer may have crashed and lost unsynced entries.
+    /// Returns whether `peer` has reported having every log entry in `wanted`. Always returns `false` for a
+    /// disconnected peer, because it may have crashed and lost unsynced entries.
     #[must_use]
     pub fn is_known_to_hold(&self, peer: ReplicaId, partition: Partition, wanted: &VersionVector) -> bool {
         let holds = |peer: &Peer| {
@@ -54,7 +55,8 @@ impl Core {
         links.map(|link| now.saturating_sub(link.last_message_at)).max().unwrap_or_default()
     }
 
-    /// Returns when the last message arrived on the open link to `peer`.
+    /// Returns the monotonic time at which the last message from `peer` arrived, or `None` if there is no
+    /// open link to it.
     #[must_use]
     pub fn last_message_at(&self, peer: ReplicaId) -> Option<Duration> {
         Some(self.peers.get(&peer)?.link.as_ref()?.last_message_at)

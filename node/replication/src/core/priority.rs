@@ -14,12 +14,13 @@ use sojourn_storage::engine::LogEntry;
 use super::link::{OutboundEntry, entry_size_bytes};
 use super::{Core, EventContext};
 
-/// The smallest catch-up backlog that urgent entries overtake. A shorter backlog arrives within about one log
-/// page anyway.
+/// The number of entries that a reconnecting peer must be missing before urgent entries, such as revocations,
+/// are sent ahead of the rest. A shorter backlog arrives after about one log read anyway.
 const BACKLOG_ENTRIES_MIN: u64 = 256;
 
-/// This node's most recent urgent entries, which are sent first to a peer that reconnects. They are kept in
-/// memory because the log has no index of urgent entries.
+/// This node's most recent urgent log entries (revocations, and writes that wait for confirmation), which are
+/// sent first to a peer that reconnects. They are kept in memory because the log has no index of urgent
+/// entries.
 #[derive(Default)]
 pub(super) struct RecentUrgentEntries {
     entries: VecDeque<Arc<LogEntry>>,
@@ -39,13 +40,14 @@ impl RecentUrgentEntries {
 }
 
 impl Core {
-    /// Returns how many bytes of each link's buffer are reserved for urgent entries.
+    /// Returns how many bytes of each link's send buffer are reserved for urgent entries, such as
+    /// revocations.
     pub(super) fn urgent_bytes_max(&self) -> usize {
         self.config.buffer_bytes_max / 8
     }
 
-    /// Queues the recent urgent entries that fall within a peer's catch-up ranges, so that they arrive ahead
-    /// of the backlog.
+    /// Queues the recent urgent entries, such as revocations, that peer `to` has missed, so that they arrive
+    /// before the rest of its backlog.
     pub(super) fn queue_missed_urgent_entries(&mut self, to: ReplicaId, context: &EventContext<'_>) {
         let partition_count = self.topology.partition_count();
         let Some(link) = self.peers.get_mut(&to).and_then(|peer| peer.link.as_mut()) else { return };

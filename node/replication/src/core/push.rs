@@ -11,8 +11,8 @@ use super::topology::pick_by_rendezvous_hash;
 use super::{CloseReason, Core, Effect, EventContext, Message};
 
 impl Core {
-    /// Sends this node's new writes to the other replicas in its region, and to one relay in each other
-    /// region.
+    /// Sends this node's new writes to the other replicas in its region, and to one replica in each other
+    /// region, which forwards them there.
     pub(super) fn push_local_writes(&mut self, entries: Vec<Arc<LogEntry>>, context: &mut EventContext<'_>) {
         let mut peers_to_flush = BTreeSet::new();
         for entry in entries {
@@ -28,8 +28,8 @@ impl Core {
         self.flush_all(peers_to_flush, context);
     }
 
-    /// Returns the peers to push a partition's entry to, each with a flag that says whether it must relay the
-    /// entry.
+    /// Returns the peers to which a new entry of the partition is sent. Each peer is paired with a flag that
+    /// is `true` if it must forward the entry within its region.
     fn push_destinations(&self, partition: Partition, origin: ReplicaId) -> Vec<(ReplicaId, bool)> {
         let Some(regions) = self.topology.replicas(partition) else { return Vec::new() };
         let mut destinations: Vec<(ReplicaId, bool)> =
@@ -44,8 +44,8 @@ impl Core {
         destinations
     }
 
-    /// Chooses which of a region's connected `replicas` relays the entries of `origin`. A lagging replica is
-    /// chosen only if there is no other.
+    /// Chooses the connected replica in `replicas` that receives the entries written by `origin` and forwards
+    /// them within its region. A lagging replica is chosen only if there is no other.
     pub(super) fn choose_relay(
         &self,
         partition: Partition,
@@ -100,8 +100,8 @@ impl Core {
         }
     }
 
-    /// Sends a peer as many queued entries as the flow-control window allows, then continues its catch-up
-    /// from the log.
+    /// Sends peer `to` as many queued entries as the flow-control window allows. If the peer is lagging, also
+    /// requests the next log read for it.
     pub(super) fn flush(&mut self, to: ReplicaId, context: &mut EventContext<'_>) {
         let config = &self.config;
         let Some(link) = self.peers.get_mut(&to).and_then(|peer| peer.link.as_mut()) else { return };
@@ -111,7 +111,8 @@ impl Core {
         self.request_log_page(to, context);
     }
 
-    /// Acknowledges a received batch of `entries` entries, whether or not the engine applied them.
+    /// Sends the acknowledgment for a received batch, which had `entry_count` entries. The acknowledgment
+    /// means only that the entries arrived, not that the engine applied them.
     pub(super) fn acknowledge_batch(
         &mut self,
         from: ReplicaId,
@@ -126,7 +127,7 @@ impl Core {
         context.send(from, Message::BatchAck { entries });
     }
 
-    /// Forwards entries to the other replicas in this region, for which this node is the relay.
+    /// Forwards entries that arrived from another region to the other replicas in this region.
     pub(super) fn relay_to_neighbors(
         &mut self,
         from: ReplicaId,
@@ -167,8 +168,9 @@ impl Core {
         self.flush(from, context);
     }
 
-    /// Sends the unacknowledged entries of a disconnected relay through another relay in its region. The
-    /// disconnected node catches up when it reconnects and exchanges version vectors.
+    /// Resends the entries that the disconnected peer `old_relay` had to forward within its region but did
+    /// not acknowledge. They go to another replica in that region. The disconnected peer catches up when it
+    /// reconnects.
     pub(super) fn reroute_relayed_entries(
         &mut self,
         old_relay: ReplicaId,

@@ -9,8 +9,9 @@ use sojourn_storage::engine::DiskWatermark;
 use super::{Core, EventContext, Message};
 
 impl Core {
-    /// Sends a connecting peer the disk position of its earlier incarnations. Must be called before
-    /// `Peer::origin` is updated for the new link.
+    /// Sends a connecting peer the high-water mark that its disk had reached before its last restart, so that
+    /// it can detect a restore from an old snapshot. Must be called before `Peer::last_known_origin` is
+    /// updated, because it compares that field with `new_origin` to detect a restart.
     pub(super) fn send_previous_disk_mark(&mut self, new_origin: Origin, context: &mut EventContext<'_>) {
         let Some(peer) = self.peers.get_mut(&new_origin.replica) else { return };
         if peer.origin != Some(new_origin) {

@@ -8,7 +8,7 @@ use sojourn_model::placement::{Layout, RegionReplicas};
 use sojourn_model::session::{Origin, Partition, ReplicaId};
 use xxhash_rust::xxh3::xxh3_64;
 
-/// The cluster's membership and layout, from the perspective of one node.
+/// One node's view of the cluster: the members, their regions, and the assignment of partitions to them.
 #[derive(Clone, Debug)]
 pub struct Topology {
     local_origin: Origin,
@@ -20,8 +20,8 @@ pub struct Topology {
     placement_hash: u64,
 }
 
-/// Hashes the replicas of every partition in `region`. The order of the replicas matters, because the first
-/// one owns the partition.
+/// Hashes the replica lists of all partitions in `region`. The hash depends on the order of each list,
+/// because the first replica commits the partition's Redis writes.
 fn hash_placement(layout: &Layout, region: &str) -> u64 {
     let mut bytes = Vec::new();
     for regions in &layout.partitions {
@@ -33,7 +33,7 @@ fn hash_placement(layout: &Layout, region: &str) -> u64 {
 }
 
 impl Topology {
-    /// Builds the topology of `membership` as seen by the node `me`.
+    /// Builds the topology of `membership` as seen by the node `local_origin`.
     #[must_use]
     pub fn new(local_origin: Origin, membership: &Membership) -> Self {
         let node_regions: BTreeMap<ReplicaId, String> = membership
@@ -56,7 +56,8 @@ impl Topology {
         }
     }
 
-    /// Returns this node's origin: its replica ID and current incarnation.
+    /// Returns the identity under which this node accepts writes: its replica ID and its current incarnation
+    /// (restart number).
     #[must_use]
     pub fn me(&self) -> Origin {
         self.local_origin
@@ -80,14 +81,15 @@ impl Topology {
         self.layout.partition_count
     }
 
-    /// Returns the newest layout version that this node knows. During rebalancing, this is the version of the
-    /// next layout.
+    /// Returns the version of the newest layout (assignment of partitions to nodes) that this node knows.
+    /// During rebalancing, that is the target layout.
     #[must_use]
     pub fn layout_version(&self) -> u64 {
         self.layout.newest_version()
     }
 
-    /// Returns the version of the current layout, whose replicas serve reads.
+    /// Returns the version of the layout (assignment of partitions to nodes) that currently serves reads.
+    /// During rebalancing, that is the old layout.
     pub(super) fn serving_layout_version(&self) -> u64 {
         self.layout.version
     }
@@ -122,13 +124,13 @@ impl Topology {
         regions.flatten().copied()
     }
 
-    /// Returns whether a layout change is in progress.
+    /// Returns whether partitions are currently being reassigned between nodes.
     pub(super) fn is_rebalancing(&self) -> bool {
         self.layout.next.is_some() && !sojourn_model::injected_bug!(NextLayoutIsForgotten)
     }
 
-    /// Returns the partitions that this node must sync for the next layout, each with the groups of replicas
-    /// that it can sync from.
+    /// Returns the partitions that this node must sync before rebalancing can complete. Each is paired with
+    /// the groups of replicas that its data can be copied from.
     pub(super) fn partitions_to_sync(&self) -> BTreeMap<Partition, Vec<Vec<ReplicaId>>> {
         self.layout.partitions_to_sync(self.local_origin.replica, &self.region)
     }
@@ -138,7 +140,8 @@ impl Topology {
         self.partitions().filter(|partition| self.is_unassigned(*partition))
     }
 
-    /// Returns whether neither the current layout nor the next one assigns the partition to this node.
+    /// Returns whether this node is not a replica of the partition, and is not becoming one through
+    /// rebalancing.
     pub(super) fn is_unassigned(&self, partition: Partition) -> bool {
         let me = self.local_origin.replica;
         if sojourn_model::injected_bug!(NextLayoutIsForgotten) {
@@ -152,8 +155,8 @@ impl Topology {
         (0..self.layout.partitions.len()).filter_map(|number| u16::try_from(number).ok().map(Partition))
     }
 
-    /// Returns whether `replica` receives the partition's writes, under either the current or the next
-    /// layout.
+    /// Returns whether `replica` receives the partition's writes. During rebalancing, both the old and the
+    /// new replicas do.
     #[must_use]
     pub fn is_replica_of(&self, replica: ReplicaId, partition: Partition) -> bool {
         self.replicas(partition)
@@ -165,8 +168,8 @@ impl Topology {
         replica != self.local_origin.replica && self.region_of(replica) == Some(&self.region)
     }
 
-    /// Returns whether `replica` is known to have been removed. An unknown node does not count, because it
-    /// may have joined recently.
+    /// Returns whether `replica` is known to have been removed from the cluster. Returns `false` for an
+    /// unknown node, because it may have joined recently.
     pub(super) fn is_removed(&self, replica: ReplicaId) -> bool {
         self.removed_nodes.contains(&replica)
     }
@@ -196,8 +199,8 @@ impl Topology {
     }
 }
 
-/// Picks one of `candidates` for an origin's entries in a partition, by rendezvous hashing (Thaler and
-/// Ravishankar, 1998).
+/// Picks one of `candidates` to handle the entries that `origin` writes in `partition`, by rendezvous hashing
+/// (Thaler and Ravishankar, 1998).
 ///
 /// All nodes make the same choice, and different origins and partitions are spread across the candidates. If
 /// a candidate leaves, only its own assignments move.

@@ -7,7 +7,8 @@ use sojourn_model::session::{Dot, Partition, ReplicaId};
 use super::{Core, Effect, EventContext};
 
 impl Core {
-    /// Queues transfers from a peer whose log cannot supply this node's missing entries in `partitions`.
+    /// Queues a copy of each partition's records from peer `from`, whose log no longer has the entries that
+    /// this node lacks.
     pub(super) fn queue_transfers(
         &mut self,
         from: ReplicaId,
@@ -23,11 +24,11 @@ impl Core {
         self.start_queued_transfers(context);
     }
 
-    /// Handles the end of a transfer, and starts the next queued one.
+    /// Handles the end of an incoming partition transfer, and starts the next queued one.
     ///
-    /// The transferred writes will not arrive as log entries, so they are confirmed to their origins here. A
-    /// later exchange of version vectors delivers the writes made during the transfer, or triggers a retry if
-    /// the transfer failed.
+    /// The transferred writes will not arrive as log entries, so this method confirms them to the nodes that
+    /// wrote them. A later exchange of version vectors delivers the writes made during the transfer, or
+    /// triggers a retry if the transfer failed.
     pub(super) fn on_transfer_ended(
         &mut self,
         partition: Partition,

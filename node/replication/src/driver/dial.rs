@@ -22,21 +22,22 @@ use crate::core::{Event, NEIGHBOR_TIMEOUT, Topology};
 /// How long a link to another region must stay open for the reconnect backoff to be reset.
 const STABLE_LINK_DURATION: Duration = Duration::from_secs(10);
 
-/// Identifies the peer incarnation that a link connects to, and the node that dialed the link.
+/// Identifies a link by the peer that it connects to and the node that opened it. These decide which of two
+/// concurrent links is kept.
 #[derive(Clone, Copy, Debug)]
 pub struct LinkOrigin {
-    /// The peer's replica ID and incarnation.
+    /// The peer's replica ID and incarnation (a number that increases with each restart).
     pub peer: Origin,
     /// The node that dialed the link: either this node or the peer.
     pub dialer: ReplicaId,
 }
 
 impl LinkOrigin {
-    /// Returns whether this new link replaces the `open` link.
+    /// Returns whether this new link should replace the `open` link.
     ///
-    /// A link to a different incarnation of the peer always replaces it. If both nodes dial concurrently,
-    /// they must keep the same link, so the one dialed by the lower replica ID wins. If that link is dead, it
-    /// closes after missed heartbeats, and the other node dials again.
+    /// It always does if the peer has restarted in between. If both nodes dial concurrently, they must keep
+    /// the same link, so the one dialed by the lower replica ID wins. If that link is dead, it closes after
+    /// missed heartbeats, and the other node dials again.
     #[must_use]
     pub fn replaces(self, open: Self) -> bool {
         self.peer != open.peer || self.dialer <= open.dialer
@@ -79,9 +80,9 @@ impl Shared {
                 () = self.shutdown_token.cancelled() => return,
                 end = self.dial_or_await_link(&node) => end,
             };
-            // Neighbors that have no link for `GONE_AFTER` continue without each other. Reset the backoff
-            // sooner for them, so that a single broken connection does not inherit the backoff of an earlier
-            // outage.
+            // Neighbors that have no link for `NEIGHBOR_TIMEOUT` continue without each other. Reset the
+            // backoff sooner for them, so that a single broken connection does not inherit the backoff of an
+            // earlier outage.
             let is_neighbor = self
                 .member(self.local_origin.replica)
                 .is_some_and(|local_node| local_node.region == node.region);

@@ -10,7 +10,7 @@ use super::{DriverState, Shared};
 use crate::core::{CloseReason, Effect, Event, Message};
 use crate::replica::Replica;
 
-/// An effect that needs I/O, and therefore runs in its own task.
+/// An action that the replication core has requested and that needs I/O, so it runs in its own task.
 enum AsyncEffect {
     ReadLog { peer: ReplicaId, link: u64, ranges: Vec<LogRange>, bytes_max: usize },
     Transfer { from: ReplicaId, partition: Partition },
@@ -19,8 +19,8 @@ enum AsyncEffect {
 }
 
 impl Shared {
-    /// Passes `event` to the core and executes the resulting effects. Effects that need I/O are spawned, so
-    /// this never waits for them.
+    /// Passes `event` to the replication core, and executes the actions that the core requests. Actions that
+    /// need I/O run in their own tasks, so this method does not wait for them.
     pub(crate) fn handle_event(self: &Arc<Self>, event: Event) {
         let now = self.env.clock.now();
         let mut async_effects = Vec::new();

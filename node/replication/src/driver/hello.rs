@@ -34,10 +34,11 @@ pub enum PeerRejection {
     Unknown {
         /// The replica ID that the caller claims.
         replica: ReplicaId,
-        /// The membership epoch that this node knows.
+        /// The version of the membership list that this node checked. It increases with each membership
+        /// change.
         epoch: u64,
     },
-    /// The caller was removed from the cluster, and is permanently fenced.
+    /// The caller was removed from the cluster. Its replica ID is rejected permanently.
     #[error(
         "replica {0} was removed from the cluster; it can rejoin only as a new node, with an empty data \
          directory"
@@ -46,7 +47,8 @@ pub enum PeerRejection {
     /// The name or region in the caller's certificate does not match the caller's membership entry.
     #[error("the certificate does not belong to replica {0}")]
     Certificate(ReplicaId),
-    /// The two nodes have different cluster keys, so neither could find the other's sessions.
+    /// The two nodes have different cluster keys. They would hash session IDs differently, so neither could
+    /// find the other's sessions.
     #[error(
         "WRONG_CLUSTER_KEY: this node's cluster key has fingerprint {ours}, but the caller's key has \
          {theirs}; compare keys.cluster_key_file on both nodes"
@@ -82,7 +84,8 @@ impl From<PeerRejection> for Status {
     }
 }
 
-/// Builds the `Caller` message that identifies `me` to a peer, with the cluster ID and the membership epoch.
+/// Builds the `Caller` message that identifies node `me` to a peer. It includes the cluster ID and the
+/// version of the membership list.
 #[must_use]
 pub fn caller(membership: &Membership, me: Origin) -> pb::Caller {
     pb::Caller {
@@ -108,8 +111,8 @@ pub fn hello(membership: &Membership, me: Origin) -> pb::Frame {
     pb::Frame { kind: Some(pb::frame::Kind::Hello(hello)), traces: Vec::new() }
 }
 
-/// Checks `caller` against the membership and against the `identity` in its certificate. Returns the caller's
-/// origin.
+/// Checks that `caller` is a current member of this cluster, and that it matches the `identity` in its
+/// certificate. Returns the caller's replica ID and incarnation (restart number).
 ///
 /// # Errors
 /// Returns the reason why the caller may not replicate with this node.
@@ -163,7 +166,7 @@ impl PeerFeatures {
 }
 
 /// Validates the first frame of a link: the peer's identity, cluster key fingerprint and protocol version.
-/// Returns the peer's origin.
+/// Returns the peer's replica ID and incarnation (restart number).
 ///
 /// # Errors
 /// Returns the reason why the peer may not replicate with this node.

@@ -20,11 +20,11 @@ use crate::batch::{self, BatchContext, BatchLimits};
 use crate::core::Event;
 use crate::incoming_batch::IncomingBatch;
 
-/// Maximum number of messages in a link's send queue. The link is closed if the queue overflows. The core
-/// limits log entries by size, so this limit matters only for other messages.
+/// The maximum number of messages in a link's send queue. The link is closed if the queue overflows. Flow
+/// control already limits the log entries, so in practice this limits only control messages.
 const QUEUE_MESSAGES_MAX: usize = 65_536;
 
-/// Why a link ended.
+/// The reason why a replication link was closed.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum LinkCloseReason {
     #[error("closed by this node")]
@@ -41,7 +41,8 @@ pub(super) enum LinkCloseReason {
     ApplyFailed(#[from] crate::replica::ReplicaError),
 }
 
-/// A link that has an outgoing stream, but is not yet registered with the core.
+/// A replication link whose handshake is still in progress. It has an outgoing stream, but the replication
+/// core does not know it yet.
 pub(super) struct PendingLink {
     pub(super) features: hello::PeerFeatures,
     dialer: ReplicaId,
@@ -50,7 +51,8 @@ pub(super) struct PendingLink {
 }
 
 impl Shared {
-    /// Creates a pending link to peer `to`. Returns the link and its stream of outgoing frames.
+    /// Creates a link to peer `to` that is not yet registered. Returns the link and its stream of outgoing
+    /// frames.
     pub(super) fn new_link(
         &self,
         to: ReplicaId,
@@ -241,8 +243,8 @@ impl Shared {
         Ok(())
     }
 
-    /// Waits for the next log sync, and then has the core confirm `dots`. Runs in its own task, so that the
-    /// link keeps receiving entries, which can share the same sync.
+    /// Waits until the log is synced to disk, and then confirms the writes in `dots` to the nodes that
+    /// accepted them. Runs in its own task, so that the link can receive more entries for the same disk sync.
     async fn confirm_once_synced(self: Arc<Self>, dots: Vec<(Partition, Dot)>) {
         match self.replica.synced().await {
             Ok(()) => self.handle_event(Event::EntriesSynced(dots)),

@@ -64,22 +64,25 @@ pub(crate) struct Shared {
     pub(crate) config: ReplicationConfig,
     pub(crate) env: Environment,
     pub(crate) acks: Acks,
-    /// Notified after every core event, because the event may have changed what this node knows about its
-    /// peers.
+    /// Notified after each event that the replication core handles, because any event may change which writes
+    /// the peers are known to have.
     pub(crate) peer_state_changed: Notify,
     pub(crate) forward_streams: RequestStreams<ForwardMethod>,
     pub(crate) key_request_streams: RequestStreams<KeysMethod>,
     pub(crate) key_handler: OnceLock<Weak<dyn KeyHandler>>,
     pub(crate) region: RegionState,
-    /// Set once the cluster stores records with generations, which the previous release cannot read.
+    /// Whether peers must support key generations, the version numbers of Redis keys that were deleted and
+    /// created again. Set once the cluster stores such records, which the previous release cannot read.
     needs_generations: AtomicBool,
     pub(crate) broadcasts: super::broadcast::BroadcastQueues,
     pub(crate) shutdown_token: CancellationToken,
-    /// Sends barriers to the push task, which completes each barrier once it has pushed all committed writes.
+    /// Sends flush requests to the task that pushes writes to peers. The task signals the enclosed channel
+    /// once it has pushed all committed writes.
     push_barriers: mpsc::UnboundedSender<oneshot::Sender<()>>,
     channels: Arc<dyn PeerChannels>,
     sync_reports: Arc<dyn SyncReports>,
-    /// Set while a sync report to the membership module is in progress.
+    /// Whether this node is currently reporting to the membership module that it has synced its new
+    /// partitions.
     is_reporting_sync: AtomicBool,
     pub(crate) sent_bytes: Arc<SentBytes>,
     link_registration_lock: Mutex<()>,
@@ -93,8 +96,8 @@ pub(crate) struct DriverState {
     rng: StdRng,
     links: BTreeMap<ReplicaId, OpenLink>,
     last_link_id: u64,
-    /// Whether each peer's release lacked support for generations when its link last opened. Contains every
-    /// peer that has connected since this node started.
+    /// Whether each peer's release lacked support for key generations (version numbers of recreated Redis
+    /// keys) when its link last opened. Contains every peer that has connected since this node started.
     peer_lacks_generations: BTreeMap<ReplicaId, bool>,
 }
 
@@ -104,7 +107,7 @@ struct OpenLink {
     features: hello::PeerFeatures,
     sender: mpsc::Sender<OutgoingItem>,
     closed: CancellationToken,
-    /// The monotonic time at which the peer last responded to a forwarded request or a probe.
+    /// The monotonic time at which the peer last responded to a forwarded request or a health check.
     last_response_at: Duration,
     probe: Option<probe::Probe>,
 }
@@ -180,8 +183,8 @@ impl Replication {
         self.shared.state.lock().core.peers(now, &*self.shared.replica)
     }
 
-    /// Returns the replication lag: the maximum age of the writes that this node may be missing. See
-    /// [`Core::replication_lag`].
+    /// Returns the maximum age of the writes that this node may be missing, as
+    /// [`ReplicationCore::replication_lag`] computes it.
     #[must_use]
     pub fn lag(&self) -> Duration {
         let now = self.shared.env.clock.monotonic();
@@ -194,8 +197,9 @@ impl Replication {
         self.shared.state.lock().core.missing_entries(&*self.shared.replica)
     }
 
-    /// Returns whether every peer has reported support for generations since this node started. Such a peer
-    /// cannot be downgraded, because the previous release does not open its data directory.
+    /// Returns whether every peer has reported, since this node started, that it supports key generations
+    /// (version numbers of recreated Redis keys). The result stays valid while a peer is offline: it cannot
+    /// be downgraded, because the previous release does not open its data directory.
     pub fn all_support_generations(&self) -> bool {
         let state = self.shared.state.lock();
         state
@@ -206,13 +210,14 @@ impl Replication {
             .all(|peer| state.peer_lacks_generations.get(peer) == Some(&false))
     }
 
-    /// Rejects all future links with nodes whose release does not support generations.
+    /// Rejects all future links with nodes whose release does not support key generations (version numbers of
+    /// recreated Redis keys).
     pub fn require_generations(&self) {
         self.shared.needs_generations.store(true, Ordering::Release);
     }
 
-    /// Returns the number of partitions whose records differ from a peer's even though the version vectors
-    /// are equal.
+    /// Returns the number of partitions whose records differ from a peer's even though both nodes have
+    /// received the same writes.
     #[must_use]
     pub fn differing_partitions(&self) -> usize {
         self.shared.state.lock().core.differing_partitions()
@@ -224,8 +229,8 @@ impl Replication {
         self.shared.state.lock().core.handover(&*self.shared.replica)
     }
 
-    /// Returns the number of partitions that this node must sync for the next layout, and the number that it
-    /// has synced. Returns `None` if no sync is in progress.
+    /// Returns the number of partitions that rebalancing requires this node to sync, and how many of them are
+    /// synced. Returns `None` if no sync is in progress.
     #[must_use]
     pub fn sync_progress(&self) -> Option<(usize, usize)> {
         self.shared.state.lock().core.sync_progress()
@@ -249,8 +254,9 @@ impl Replication {
         &self.shared.sent_bytes
     }
 
-    /// Waits until all linked peers have received the writes that this node has accepted, or had to relay, so
-    /// far. Call this before shutdown, so that the peers can serve those writes afterward.
+    /// Waits until all connected peers have received the writes that this node has accepted so far, including
+    /// those that it forwards for other regions. Call this before shutdown, so that the peers can serve those
+    /// writes afterward.
     pub async fn flush_to_peers(&self) {
         let shared = &self.shared;
         let (pushed, barrier) = oneshot::channel();
@@ -317,7 +323,8 @@ impl Shared {
         self.state.lock().links.contains_key(&peer)
     }
 
-    /// Returns whether `peer` has an open link and implements the `Reconcile` RPC.
+    /// Returns whether `peer` has an open link and implements the `Reconcile` RPC, which transfers only the
+    /// records that differ.
     pub(crate) fn supports_recovery(&self, peer: ReplicaId) -> bool {
         self.state.lock().links.get(&peer).is_some_and(|link| link.features.supports_recovery)
     }

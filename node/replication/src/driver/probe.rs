@@ -18,15 +18,15 @@ use crate::core::Event;
 use crate::fetch::{FetchError, FetchScope};
 use crate::reachability::UNRESPONSIVE_WAIT_MAX;
 
-/// How long a neighbor may be silent before it must be probed. Only writes that are forwarded within this
-/// time after the neighbor freezes can hang.
+/// How long a node of the same region may be silent before it must pass a health check to receive forwarded
+/// requests. If that node freezes, only the writes forwarded within this time can hang.
 const NEIGHBOR_SILENCE_MAX: Duration = Duration::from_millis(20);
 
-/// Initial backoff between probe attempts. It is short because a starting peer dials just before it accepts
-/// requests.
+/// The initial backoff between health checks of a peer. It is short because a starting peer connects just
+/// before it accepts requests, so an early failure soon clears.
 const RETRY_DELAY_MIN: Duration = Duration::from_millis(10);
 
-/// The state of a probe that is still in progress.
+/// The state of an in-progress health check, which tests whether a connected peer responds to requests.
 #[derive(Clone)]
 pub(crate) struct Probe {
     /// The monotonic time since which this node has been waiting for a response from the peer.
@@ -36,8 +36,8 @@ pub(crate) struct Probe {
 }
 
 impl Replication {
-    /// Returns whether `peer` has an open link and is responding. Probes the peer if it has been silent, and
-    /// waits at most [`Self::suspicion_timeout`] for the response.
+    /// Returns whether `peer` has an open link and is responding. If the peer has been silent, sends it a
+    /// health check and waits at most [`Self::suspicion_timeout`] for the response.
     pub async fn is_responsive(&self, peer: ReplicaId) -> bool {
         let shared = &self.shared;
         let now = shared.env.clock.monotonic();
@@ -62,7 +62,8 @@ impl Replication {
         tokio::time::timeout(time_left, probe.succeeded.cancelled()).await.is_ok()
     }
 
-    /// Marks `peer` as suspect, after it has left a request unanswered for [`Self::suspicion_timeout`].
+    /// Marks `peer` as possibly down until it passes a health check. Call this after the peer has left a
+    /// request unanswered for [`Self::suspicion_timeout`].
     pub fn mark_suspect(&self, peer: ReplicaId) {
         // Backdate the probe, so that the peer counts as suspect immediately.
         let since = self.shared.env.clock.monotonic().saturating_sub(self.suspicion_timeout(peer));
@@ -91,8 +92,8 @@ impl Shared {
         }
     }
 
-    /// Returns whether a request to `peer` may succeed: the peer has an open link, and is not failing a
-    /// probe.
+    /// Returns whether a request to `peer` may succeed: the peer has an open link, and is not currently
+    /// failing a health check.
     pub(crate) fn is_reachable(&self, peer: ReplicaId) -> bool {
         let state = self.state.lock();
         state.links.get(&peer).is_some_and(|link| link.probe.as_ref().is_none_or(|probe| !probe.has_failed))
@@ -106,8 +107,8 @@ impl Shared {
         self.key_request_streams.close(node.replica);
     }
 
-    /// Returns the probe of `peer` that is in progress, or starts a new one. Returns `None` if the peer has
-    /// no open link.
+    /// Returns the in-progress health check of `peer`, or starts a new one. Returns `None` if the peer has no
+    /// open link.
     pub(crate) fn get_or_start_probe(
         self: &Arc<Self>,
         peer: ReplicaId,
@@ -127,7 +128,8 @@ impl Shared {
         link.probe.clone()
     }
 
-    /// Sends empty fetches to `peer`, with exponential backoff, until one succeeds.
+    /// Checks the health of `peer` by sending it fetch requests without keys, with exponential backoff, until
+    /// one succeeds.
     async fn run_probe(self: Arc<Self>, peer: ReplicaId, link: u64) {
         let mut retry_delay = RETRY_DELAY_MIN;
         while let Err(error) = self.fetch_from(peer, &[], FetchScope::State).await {

@@ -15,25 +15,26 @@ pub struct SentBytes {
     writes: AtomicU64,
     gossip: AtomicU64,
     repair: AtomicU64,
-    /// The bytes of write and gossip traffic that went to other regions.
+    /// The bytes of replicated writes and control messages that were sent to other regions.
     cross_region: AtomicU64,
 }
 
 impl SentBytes {
-    /// Returns the bytes sent for log entries, their acknowledgments and their confirmations.
+    /// Returns the bytes sent to replicate writes: log entries, acknowledgments of receipt, and confirmations
+    /// of disk syncs.
     #[must_use]
     pub fn writes(&self) -> u64 {
         self.writes.load(Ordering::Relaxed)
     }
 
-    /// Returns the bytes sent for heartbeats, version vectors, digests and other control messages.
+    /// Returns the bytes sent for heartbeats, version vectors, record hashes and other control messages.
     #[must_use]
     pub fn gossip(&self) -> u64 {
         self.gossip.load(Ordering::Relaxed)
     }
 
-    /// Returns the bytes sent for record fetches and transfers, including the sketches that find differing
-    /// records.
+    /// Returns the bytes sent to fetch records and to copy partitions, including the summaries that replicas
+    /// exchange to find differing records.
     #[must_use]
     pub fn repair(&self) -> u64 {
         self.repair.load(Ordering::Relaxed)

@@ -12,13 +12,14 @@ use super::Shared;
 use crate::fetch::PARTIAL_RECORDS_PER_FETCH_MAX;
 use crate::replica::Replica;
 
-/// Maximum number of partial records per partition that one report attempt repairs. The rest wait for the
-/// next attempt.
+/// The maximum number of incomplete records per partition that are fetched in one attempt to report a
+/// finished sync. The rest wait for the next attempt.
 const PARTIAL_RECORDS_PER_ATTEMPT_MAX: usize = 1_024;
 
 impl Shared {
-    /// Completes the partial records in `partitions`, makes all data durable, and reports the layout as
-    /// synced. After a failure, the core requests another attempt later.
+    /// Fetches the missing data of incomplete records in `partitions`, makes all data durable, and reports to
+    /// the membership module that this node has synced for `layout_version`. After a failure, the replication
+    /// core requests another attempt later.
     pub(super) async fn report_synced(self: Arc<Self>, layout_version: u64, partitions: Vec<Partition>) {
         // Only one attempt runs at a time. Skipping is safe, because the core repeats its request.
         if self.is_reporting_sync.swap(true, Ordering::AcqRel) {
@@ -57,11 +58,11 @@ impl Shared {
     }
 }
 
-/// Completes the partial records of `partition`. `complete` fetches a batch of keys, and returns the keys
-/// that are still missing and the replicas that responded.
+/// Fetches the full state of the records in `partition` of which this node has only some writes. `complete`
+/// fetches a batch of keys, and returns the keys that are still incomplete and the replicas that responded.
 ///
-/// A record that a majority of the replicas cannot complete was never acknowledged, so it does not block the
-/// sync.
+/// A record may stay incomplete if a majority of the replicas has responded without it. Such a record was
+/// never acknowledged to a client, so it is no reason to fail.
 ///
 /// # Errors
 /// Returns the reason why `me` cannot serve the partition yet.
@@ -86,15 +87,15 @@ pub async fn complete_partition_records<Completed: Future<Output = (Vec<Key>, Ve
     Err(format!("{partition:?} has too many incomplete records"))
 }
 
-/// Returns whether none of `keys` is still partial, and the remaining partial records are fewer than the
-/// limit per attempt.
+/// Returns whether the records in `keys` are all complete now, and the partition has fewer than
+/// `PARTIAL_RECORDS_PER_ATTEMPT_MAX` incomplete records left.
 fn are_all_completed(replica: &dyn Replica, partition: Partition, keys: &[Key]) -> bool {
     let remaining = replica.partials(partition, PARTIAL_RECORDS_PER_ATTEMPT_MAX);
     !remaining.iter().any(|key| keys.contains(key)) && remaining.len() < PARTIAL_RECORDS_PER_ATTEMPT_MAX
 }
 
-/// Returns whether `responders` and `me` are a majority of the partition's replicas in the local region. If
-/// the layout has no entry for that region, a majority in any region suffices.
+/// Returns whether `responders` and `me` together are a majority of the partition's replicas in the local
+/// region. If that region has no replicas of the partition yet, a majority in any region suffices.
 fn has_majority_responded(
     membership: &Membership,
     me: ReplicaId,

@@ -15,7 +15,7 @@ use crate::core::{
 };
 use crate::vectors;
 
-/// A received frame is malformed or has an unknown type.
+/// The error for a received frame that is malformed or has an unknown type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the frame is malformed or has an unknown type")]
 pub(super) struct FrameError;

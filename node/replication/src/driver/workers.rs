@@ -16,14 +16,17 @@ use crate::fetch::{
 use crate::lapse::lapse_idle;
 use crate::record_comparison::compare_records;
 
-/// How long to wait without a new partial record before retrying all partial records.
+/// How long the repair task waits for a newly incomplete record before it retries the records that are still
+/// incomplete.
 const PARTIAL_RECORD_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How long to collect writes into one batch before the next push, if no request is waiting for them.
+/// How long to collect writes into one batch before sending them to peers, if no request is waiting for them
+/// to replicate.
 const PUSH_BATCHING_DELAY: Duration = Duration::from_millis(1);
 
 impl Shared {
-    /// Sends `Event::Tick` to the core at the times that it requests, until shutdown.
+    /// Runs the replication core's timer until shutdown, delivering `Event::Tick` at each time that the core
+    /// requests.
     pub(super) async fn run_tick_loop(self: Arc<Self>) {
         loop {
             let wake_at = self.state.lock().core.wake_at();
@@ -75,8 +78,9 @@ impl Shared {
         }
     }
 
-    /// Waits until the cluster has a second member, and completes barriers immediately in the meantime. A
-    /// single node has nothing to push, so it avoids copying its writes into a commit subscription.
+    /// Waits until the cluster has a second member, so that a single node does not copy its writes for
+    /// replication. In the meantime, completes the flush requests in `barriers` immediately, because there is
+    /// nothing to send.
     async fn wait_for_peer(&self, barriers: &mut mpsc::UnboundedReceiver<oneshot::Sender<()>>) {
         let mut membership = self.membership.clone();
         let has_peer = |membership: &Arc<Membership>| {
@@ -150,8 +154,8 @@ impl Shared {
             .collect()
     }
 
-    /// Fetches the `missing` records from the linked replicas, nearest first, until all are complete. Returns
-    /// the keys that are still missing, and the replicas that responded.
+    /// Fetches the full state of the `missing` records from the connected replicas, nearest first, until all
+    /// are complete. Returns the keys that are still missing, and the replicas that responded.
     pub(super) async fn fetch_missing_records(
         &self,
         partition: Partition,

@@ -39,7 +39,8 @@ pub(super) const FETCH_KEYS_MAX: usize = 256;
 pub enum FetchScope {
     /// The record's full state, including its content.
     State,
-    /// The record's header: everything except its content. A partial record can also supply this.
+    /// Only the record's metadata, without its content. A replica can return this even if it has only some of
+    /// the record's writes.
     Head,
 }
 
@@ -48,21 +49,23 @@ pub enum FetchScope {
 pub struct PeerRecord {
     /// The replica that responded.
     pub replica: ReplicaId,
-    /// The encoded full state or header, or `None` if the replica did not return the record.
+    /// The encoded record, or only its metadata if that was requested. `None` if the replica did not return
+    /// the record.
     pub state: Option<Bytes>,
-    /// The replica's version vector of the partition, taken before the read. `state` includes all of the
-    /// record's writes that this vector covers.
+    /// The replica's version vector of the partition, taken before the read. `encoded_record` includes every
+    /// write to the record that this vector covers.
     pub vector: VersionVector,
-    /// An upper bound on the writes that `state` may include, as the highest sequence number per origin.
+    /// An upper bound on the writes that `encoded_record` may include, as the highest sequence number per
+    /// writing node.
     pub seen: VersionVector,
-    /// Whether the record may exist although `state` is `None`: the replica has only part of it, may have
-    /// missed it, or omitted it to limit the response size.
+    /// Whether the record may exist although `encoded_record` is `None`. The replica may have only part of
+    /// it, may have missed it, or may have omitted it to limit the response size.
     pub held_in_part: bool,
 }
 
 impl PeerRecord {
-    /// Returns the record's state and the writes that it covers, ready for merging. Returns `None` if the
-    /// replica did not return the record.
+    /// Returns the encoded record and a description of the writes that it contains, ready for merging.
+    /// Returns `None` if the replica did not return the record.
     #[must_use]
     pub fn into_state(self) -> Option<(Bytes, WriteCoverage)> {
         Some((self.state?, WriteCoverage::EachRecord { whole: self.vector, seen: self.seen }))
@@ -102,8 +105,9 @@ impl Replication {
     /// Fetches a record from enough replicas to satisfy the consistency `level`, counting this node as one of
     /// them.
     ///
-    /// During a layout change, a quorum needs a majority of both the old and the new replicas. Another node
-    /// may already know that the change is complete, and acknowledge writes with the new replicas only.
+    /// During rebalancing, a quorum needs a majority of both the old and the new replicas. The reason is that
+    /// another node may already consider rebalancing complete, and acknowledge writes with the new replicas
+    /// only.
     ///
     /// The caller merges the responses with its local state, and passes the result to the engine if they
     /// differ (read repair).
@@ -139,8 +143,8 @@ impl Replication {
 }
 
 impl Shared {
-    /// Fetches records from one replica. Returns the newest layout version that the replica knows, and one
-    /// result per key, in order.
+    /// Fetches records from one replica. Returns the version of the newest layout (assignment of partitions
+    /// to nodes) that the replica knows, and one result per key, in order.
     pub(super) async fn fetch_from(
         &self,
         from: ReplicaId,
@@ -161,8 +165,8 @@ impl Shared {
     }
 }
 
-/// Decodes a replica's response to a fetch request. Returns the newest layout version that the replica knows,
-/// and one result per key.
+/// Decodes a replica's response to a fetch request. Returns the version of the newest layout (assignment of
+/// partitions to nodes) that the replica knows, and one result per key.
 ///
 /// # Errors
 /// The response is malformed.
@@ -190,11 +194,11 @@ pub fn decode_fetch_response(
     Ok((layout_version, fetched))
 }
 
-/// Serves a fetch request from the local replica. States that do not fit into `bytes_max` are omitted and
-/// flagged as `held_in_part`.
+/// Serves a peer's fetch request from the local replica. Records that do not fit into `bytes_max` are
+/// omitted, and flagged so that the peer does not mistake them for nonexistent records.
 ///
 /// # Errors
-/// The engine cannot read a record, or the requested headers exceed `bytes_max`.
+/// The engine cannot read a record, or a request for metadata only would exceed `bytes_max`.
 pub async fn serve_fetch_request(
     replica: &dyn Replica,
     membership: &MembershipWatch,

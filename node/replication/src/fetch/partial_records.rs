@@ -7,14 +7,14 @@ use sojourn_model::session::{Key, Partition, ReplicaId, VersionVector};
 use super::PeerRecord;
 use crate::replica::Replica;
 
-/// The maximum number of partial records whose full state is fetched in one request.
+/// The maximum number of incomplete records whose full state is fetched in one request.
 pub const PARTIAL_RECORDS_PER_FETCH_MAX: usize = 64;
 
 /// Fetches and merges the full states of the `missing` records, trying each replica in turn until none is
 /// missing. Returns the keys that are still missing, and the replicas that responded.
 ///
-/// If no replica returns a record that this node has lost, the repair is abandoned, provided that some
-/// replica once had the record and has since deleted it.
+/// A record that this node has lost no longer counts as missing if no replica returns it and some replica has
+/// provably deleted it.
 pub async fn complete_partial_records<Answer: Future<Output = Option<(u64, Vec<PeerRecord>)>>>(
     engine: &dyn Replica,
     partition: Partition,

@@ -1,4 +1,4 @@
-//! The negative cache and the rate limiter that keep lookups of forged session IDs cheap.
+//! The negative cache, which keeps repeated lookups of forged session IDs cheap.
 //!
 //! This module is pure: it uses no clock, randomness or I/O.
 
@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::LookupKey;
 
-/// How long an ID that no region knows stays in the negative cache.
+/// How long this node remembers that no region had a session ID, so that it need not query the regions again.
 const NEGATIVE_CACHE_TTL: Duration = Duration::from_secs(1);
 
 /// The maximum number of IDs in the negative cache, at about 100 bytes each.

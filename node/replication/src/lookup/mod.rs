@@ -43,20 +43,22 @@ use super::fetch::{FETCH_KEYS_MAX, PeerRecord};
 use super::reachability::UNRESPONSIVE_WAIT_MAX;
 use super::replica::Replica;
 
-/// A session key and the hash of the secret that the client presented. Lookups are shared and cached by both
-/// values, because an earlier lookup may predate the rotation that created the secret.
+/// Identifies a lookup by the session's key and the hash of the secret that the client presented. The secret
+/// is included because an earlier lookup for the same session may predate the ID rotation that created this
+/// secret.
 type LookupKey = (Key, SecretHash);
 
-/// The maximum number of concurrent lookups.
+/// The maximum number of sessions that this node looks up on other replicas concurrently.
 const LOOKUPS_IN_FLIGHT_MAX: usize = 4_096;
 
-/// After an idle period, this many seconds of the lookup rate may start in one burst.
+/// The burst capacity of the lookup rate limiter, in seconds' worth of the allowed rate.
 const BURST_S: u64 = 1;
 
 /// The maximum number of concurrent lookup requests to one replica.
 const REQUESTS_PER_REPLICA_MAX: usize = 8;
 
-/// Runs, deduplicates and rate-limits this node's session lookups on other replicas.
+/// Looks up sessions on other replicas before this node reports them as unknown or expired. Concurrent
+/// lookups of the same ID are shared, and new lookups are rate limited.
 pub struct Lookups {
     replica: Arc<dyn Replica>,
     peers: Arc<dyn Peers>,
@@ -80,7 +82,7 @@ struct ReplicaQueue {
     worker_count: usize,
 }
 
-/// The lookup of one session ID, shared by all requests that present that ID.
+/// An in-flight search for one session ID on the other replicas, shared by all requests that present that ID.
 struct Lookup {
     id: LookupKey,
     partition: Partition,
@@ -114,13 +116,14 @@ impl Lookups {
         Arc::new(Self { replica, peers, membership, env, state: Mutex::new(state) })
     }
 
-    /// Verifies a local denial by querying all other replicas and merging their records.
+    /// Queries all other replicas and merges their records, to check whether this node was right to reject a
+    /// session as unknown or expired.
     ///
-    /// `check_denial` returns `Some` while the denial may still be stale. Once it returns `None`, this method
-    /// returns `Ok`, and the caller must evaluate the request again.
+    /// `check_denial` returns `Some` while newer data could still overturn the rejection. Once it returns
+    /// `None`, this method returns `Ok`, and the caller must evaluate the request again.
     ///
     /// # Errors
-    /// The reason for the miss, if the lookup limits are exceeded, or if the ID is still denied after all
+    /// The reason for the miss, if the lookup limits are exceeded, or if the ID is still rejected after all
     /// replicas have responded or `timeout` has elapsed.
     pub async fn verify_denial<Judged: Future<Output = Option<PossiblyStaleDenial>>>(
         self: &Arc<Self>,
@@ -168,23 +171,24 @@ impl Lookups {
             .await;
     }
 
-    /// Returns the outcome for a locally unknown ID if no lookup would be run: the miss is cached, or the
-    /// lookup limits are exceeded.
+    /// Returns the result for a locally unknown session ID, if it can be determined without querying other
+    /// replicas. That is the case if a recent lookup found nothing, or if the lookup limits are exceeded.
     #[must_use]
     pub fn immediate_miss(&self, id: &LookupKey) -> Option<LookupMiss> {
         self.state.lock().find_or_admit(id, self.env.clock.monotonic()).err()
     }
 
-    /// Joins the in-flight lookup for an ID, or starts a new one. The ID may be forged, so the negative cache
-    /// and the lookup limits apply.
+    /// Joins the in-flight lookup for a session ID, or starts a new one. Because the ID may be forged, fails
+    /// if a recent lookup found nothing or if the lookup limits are exceeded.
     fn join_or_start_limited(self: &Arc<Self>, id: LookupKey) -> Result<Arc<Lookup>, LookupMiss> {
         let existing = self.state.lock().find_or_admit(&id, self.env.clock.monotonic())?;
         Ok(existing.unwrap_or_else(|| self.join_or_start(id, true)))
     }
 
-    /// Joins or starts a lookup without checking the limits. With `is_rate_limited`, a new lookup counts
-    /// against the rate limit. Partial records need no limit, because their number is bounded by the real
-    /// records.
+    /// Joins the in-flight lookup for a session ID, or starts a new one without checking the limits.
+    ///
+    /// If `is_rate_limited` is `true`, a new lookup counts against the rate limit. Lookups that repair
+    /// incomplete records pass `false`, because the number of stored records already bounds them.
     fn join_or_start(self: &Arc<Self>, id: LookupKey, is_rate_limited: bool) -> Arc<Lookup> {
         let reachable = self.peers.round_trips();
         let (partition, responses) = self.new_poll(id.0, |replica| reachable.contains_key(&replica));
@@ -216,17 +220,17 @@ impl Lookups {
         lookup
     }
 
-    /// Returns the key's partition, and a new poll of that partition's replicas.
+    /// Returns the key's partition, and a new tracker for the responses of that partition's replicas.
     fn new_poll(&self, key: Key, is_reachable: impl Fn(ReplicaId) -> bool) -> (Partition, ReplicaPoll) {
         let layout = self.membership.borrow().layout.clone();
         let partition = key.partition(layout.partition_count);
         (partition, ReplicaPoll::new(&layout, partition, self.replica.origin().replica, is_reachable))
     }
 
-    /// Removes from `miss` the regions that cannot have extended an idle session.
+    /// Removes from `miss` the regions that cannot have extended the session's idle timeout.
     ///
-    /// A session cannot be touched after its idle deadline. If this node has all of a region's writes up to a
-    /// later time, that region need not be queried.
+    /// A session cannot be extended after its idle timeout has expired. If this node has all of a region's
+    /// writes up to a later time, that region need not be queried.
     fn exclude_fresh_regions(
         &self,
         miss: LookupMiss,
@@ -270,8 +274,8 @@ impl Lookups {
         Some(queue.queued_lookups.drain(..count).collect())
     }
 
-    /// Sends one batch of lookups to a replica, and merges the results. Returns the lookups to retry because
-    /// other records may have filled the response.
+    /// Sends one batch of lookups to a replica, and merges the results. Returns the lookups to retry, whose
+    /// records the replica may have omitted because the response was full.
     async fn query_batch(&self, replica: ReplicaId, lookups: Vec<Arc<Lookup>>) -> Option<Vec<Arc<Lookup>>> {
         let keys: Vec<Key> = lookups.iter().map(|lookup| lookup.id.0).collect();
         let round_trip = self.peers.round_trips().get(&replica).copied().unwrap_or_default();
@@ -327,11 +331,12 @@ impl Lookups {
 }
 
 impl Lookup {
-    /// Waits until `check_denial` returns `None`, calling it again whenever a response has been merged.
-    /// `last_denial` receives its latest `Some` result.
+    /// Waits until `check_denial` returns `None`, which means that no newer data could change whether the
+    /// session is rejected. Calls `check_denial` again whenever a replica's record has been merged, and
+    /// stores its latest `Some` result in `last_denial`.
     ///
     /// # Errors
-    /// The reason for the miss, if the denial may still be stale after all replicas have responded or
+    /// The reason for the miss, if `check_denial` still returns `Some` after all replicas have responded or
     /// `timeout` has elapsed.
     async fn wait_until_resolved<Judged: Future<Output = Option<PossiblyStaleDenial>>>(
         &self,
@@ -367,8 +372,8 @@ impl Lookup {
 }
 
 impl LookupsState {
-    /// Returns the in-flight lookup for an ID, or `None` if a new one may start. Fails if the miss is cached
-    /// or the lookup limits are exceeded.
+    /// Returns the in-flight lookup for a session ID, or `None` if a new one may start. Fails if a recent
+    /// lookup found nothing, or if the lookup limits are exceeded.
     fn find_or_admit(&mut self, id: &LookupKey, now: Duration) -> Result<Option<Arc<Lookup>>, LookupMiss> {
         if let Some(lookup) = self.in_flight.get(id) {
             return Ok(Some(lookup.clone()));

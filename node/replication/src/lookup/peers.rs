@@ -9,18 +9,20 @@ use sojourn_model::session::{Key, Partition, ReplicaId};
 use crate::driver::Replication;
 use crate::fetch::{FetchScope, PeerRecord};
 
-/// Provides lookups with access to other replicas: their reachability, freshness and records.
+/// Gives session lookups access to other replicas: their round-trip times, their records, and how recently
+/// this node was up to date with them.
 #[async_trait]
 pub trait Peers: Send + Sync + 'static {
     /// Returns the expected round-trip time to each peer that is not considered down.
     fn round_trips(&self) -> BTreeMap<ReplicaId, Duration>;
 
-    /// Returns, for each region, the last monotonic time at which this node provably had all entries of the
-    /// region's replicas of the partition. The value is `None` if that time is unknown.
+    /// Returns how recent this node's copy of the partition is, by region. Each value is the last monotonic
+    /// time at which this node provably had every entry that the region's replicas had, or `None` if that
+    /// time is unknown.
     fn fresh_as_of(&self, partition: Partition) -> BTreeMap<String, Option<Duration>>;
 
-    /// Fetches the full states of records from one replica, with one result per key, in order. Returns `None`
-    /// if the replica does not respond. `keys` must not exceed the key limit of a fetch request.
+    /// Fetches whole records from one replica, with one result per key, in order. Returns `None` if the
+    /// replica does not respond. `keys` must have at most `KEYS_PER_FETCH_MAX` items.
     async fn fetch_states(&self, from: ReplicaId, keys: &[Key]) -> Option<Vec<PeerRecord>>;
 }
 

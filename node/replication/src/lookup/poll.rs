@@ -7,20 +7,20 @@ use std::collections::BTreeMap;
 use sojourn_model::placement::Layout;
 use sojourn_model::session::{Partition, ReplicaId};
 
-/// The outcome of a lookup that did not find a valid session.
+/// The reason why a search of the other replicas did not find a valid session.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LookupMiss {
     /// Every region was checked, so the session does not exist.
     Everywhere,
     /// These regions did not respond, and may have the session.
     Unasked(Vec<String>),
-    /// The lookup limits were exceeded, so no replica was queried.
+    /// Too many lookups were running or had started recently, so no replica was queried.
     TooMany,
 }
 
 impl LookupMiss {
-    /// Removes the regions for which `has_nothing` returns `true` from the unchecked regions. If none
-    /// remains, the miss becomes definite.
+    /// Removes the regions for which `has_nothing` returns `true` from the list of unchecked regions. Returns
+    /// `NotFoundInAnyRegion` if no unchecked region remains.
     #[must_use]
     pub fn exclude_regions(self, has_nothing: impl Fn(&str) -> bool) -> Self {
         let Self::Unasked(mut regions) = self else { return self };
@@ -40,14 +40,15 @@ enum QueryState {
     Failed,
 }
 
-/// Tracks the response of each replica of a partition to one lookup, grouped by region.
+/// Tracks which replicas of a partition have responded to one session lookup, grouped by region.
 #[derive(Clone, Debug, Default)]
 pub struct ReplicaPoll {
     regions: BTreeMap<String, BTreeMap<ReplicaId, QueryState>>,
 }
 
 impl ReplicaPoll {
-    /// Creates a poll in which only `me` has responded. Replicas that fail `is_reachable` are not awaited.
+    /// Creates a tracker in which only `me` has responded. Replicas for which `is_reachable` returns `false`
+    /// count as failed from the start.
     #[must_use]
     pub fn new(
         layout: &Layout,
@@ -71,7 +72,8 @@ impl ReplicaPoll {
         Self { regions: regions.collect() }
     }
 
-    /// Returns the outcome that applies before any replica is queried: every region is unchecked.
+    /// Returns the lookup result that applies before any replica is queried, which lists every region as
+    /// unchecked.
     #[must_use]
     pub fn outcome_without_queries(&self) -> LookupMiss {
         LookupMiss::Unasked(self.regions.keys().cloned().collect())

@@ -4,26 +4,29 @@
 
 use sojourn_model::session::{IdVerdict, SecretHash, SessionView};
 
-/// A local denial of a session that may still be valid on another replica.
+/// This replica's rejection of a session as unknown or expired, which newer data on another replica may
+/// overturn.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PossiblyStaleDenial {
-    /// The session's idle deadline in milliseconds since the Unix epoch, which a touch on another replica may
-    /// have extended. `None` if the session or the presented ID is unknown on this replica.
+    /// The time at which the session's idle timeout expired, in milliseconds since the Unix epoch. Activity
+    /// on another replica may have extended it. `None` if the session or the presented ID is unknown on this
+    /// replica.
     pub idle_from_ms: Option<u64>,
 }
 
-/// Returns `Some` if denying the session may be wrong, because another replica may have newer data. That is
+/// Returns `Some` if rejecting the session may be wrong, because another replica may have newer data. That is
 /// the case if:
 ///
 /// - this replica has no record;
-/// - the presented ID may come from a rotation that has not arrived yet; or
-/// - the session is idle here, but may have been touched elsewhere.
+/// - the presented ID may come from an ID rotation that has not arrived yet; or
+/// - the session has exceeded its idle timeout here, but may have been used elsewhere.
 ///
-/// A denial is final if the session is past its absolute deadline, revoked or lapsed, or if the ID was
-/// replaced. A partial record is fetched instead of denied.
+/// A rejection is final if the session has reached its maximum lifetime, was revoked, was expired by
+/// agreement of all replicas, or if the ID was replaced. An incomplete record also yields `None`, because the
+/// caller fetches the rest of it instead of rejecting the session.
 ///
-/// `policy_deadline_ms` maps the time of the last touch to the deadline that the current policy imposes. All
-/// times are in milliseconds since the Unix epoch.
+/// `policy_deadline_ms` maps the time of the session's last use to the expiry time under the namespace's
+/// current policy. All times are in milliseconds since the Unix epoch.
 pub fn check_denial_staleness(
     record: Option<&SessionView<'_>>,
     presented: &SecretHash,

@@ -13,8 +13,8 @@ use crate::fetch::FetchError;
 use crate::replica::Replica;
 use crate::vectors;
 
-/// Maximum number of entries per origin that are confirmed after a transfer. Only the newest entries are
-/// likely to have a request waiting for them.
+/// The maximum number of writes that are confirmed to each writing node after a partition transfer. Only its
+/// newest writes are likely to have a request still waiting for them.
 const CONFIRMATIONS_PER_ORIGIN_MAX: u64 = 1_024;
 
 /// The receiving side of a partition transfer.
@@ -22,7 +22,8 @@ pub struct TransferIn<'a> {
     replica: &'a dyn Replica,
     partition: Partition,
     initial_vector: VersionVector,
-    /// The sketch of this replica's records, and the number of its symbols that have been sent.
+    /// The compact summary (sketch) of this replica's records, and how many of its cells (symbols) have been
+    /// sent to the peer. `None` if no summary was built.
     sketch: Option<(Sketch, usize)>,
 }
 
@@ -33,8 +34,8 @@ impl<'a> TransferIn<'a> {
         Self { replica, partition, initial_vector: replica.vector(partition), sketch: None }
     }
 
-    /// Builds a sketch of this replica's records, so that the sender can omit identical records. Returns the
-    /// first request, or `None` if this replica has no records.
+    /// Builds a compact summary (sketch) of this replica's records, so that the sender can omit identical
+    /// records. Returns the first request to send, or `None` if this replica has no records.
     ///
     /// # Errors
     /// Fails if the engine cannot read its records.
@@ -68,7 +69,8 @@ impl<'a> TransferIn<'a> {
         }))
     }
 
-    /// Returns a request with more symbols, if `chunk` asks for them.
+    /// Returns a request with the next part of this replica's record summary, if the sender has asked for
+    /// more in `chunk`.
     pub fn requested_symbols(&mut self, chunk: &pb::TransferChunk) -> Option<pb::ReconcileRequest> {
         self.next_symbols_request(usize::try_from(chunk.symbols_wanted).ok().filter(|wanted| *wanted > 0)?)
     }
@@ -80,9 +82,9 @@ impl<'a> TransferIn<'a> {
         Some(pb::ReconcileRequest { symbols, ..pb::ReconcileRequest::default() })
     }
 
-    /// Merges one chunk. After the last chunk, persists the partition and returns the dots of the newest
-    /// writes that the transfer added. Those writes will not arrive as log entries, and their origins may be
-    /// waiting for a confirmation.
+    /// Merges one chunk of records. After the last chunk, persists the partition and returns the IDs of the
+    /// newest writes that the transfer added. The caller must confirm those writes, because they will not
+    /// arrive as log entries and their writers may be waiting.
     ///
     /// # Errors
     /// Fails if the chunk is malformed, or if the engine cannot merge or persist it.

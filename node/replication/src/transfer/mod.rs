@@ -14,13 +14,15 @@ mod tests;
 pub use incoming::TransferIn;
 pub use outgoing::TransferOut;
 
-/// Number of records read from the engine per scan while building a sketch.
+/// The number of records read from the engine per scan while building a sketch, the compact summary that
+/// replicas compare to find differing records.
 const SKETCH_SCAN_PAGE_SIZE: usize = 256;
 
 /// An error that makes the sender abort a transfer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TransferError {
-    /// The receiver sent sketch symbols that are malformed or were not requested.
+    /// The receiver sent parts of its record summary (sketch symbols) that are malformed or were not
+    /// requested.
     #[error("the reconciliation symbols are malformed or were not requested")]
     InvalidSymbols,
 }

@@ -15,12 +15,12 @@ use crate::vectors;
 /// Number of records read from the engine per scan while sending a partition.
 const SCAN_PAGE_SIZE: usize = 64;
 
-/// Number of scans after which the sender emits an empty chunk while it builds the sketch. The chunk keeps
-/// the receiver from timing out.
+/// The number of engine scans after which the sender emits an empty chunk while it is still summarizing its
+/// records. The chunk keeps the receiver from timing out.
 const SCANS_PER_KEEPALIVE_CHUNK: usize = 64;
 
-/// Each round requests this multiple of the symbols received so far. Saving round trips matters more than
-/// sending a few extra symbols.
+/// If the sender cannot yet tell which records differ, it requests this many times the summary cells
+/// (symbols) that it has received so far. Saving round trips matters more than sending a few extra symbols.
 const SYMBOL_GROWTH_FACTOR: usize = 3;
 
 /// The sending side of a partition transfer. It produces the records in chunks of limited size.
@@ -33,15 +33,17 @@ pub struct TransferOut {
     phase: TransferPhase,
     /// Records that have been read from the engine but not yet sent.
     buffered_records: VecDeque<(Key, Bytes)>,
-    /// The last key that the current phase has scanned.
+    /// The last key that the current scan of the partition has read, or `None` before its first page.
     scan_cursor: Option<Key>,
-    /// The keys of records that were partial at some time during the transfer. `initial_vector` covers these
-    /// records, but a scan may have skipped them.
+    /// The keys of records that were incomplete on this node at some time during the transfer. A scan may
+    /// have skipped them although `vector_before_transfer` covers their writes, so the last chunk lists them
+    /// for the receiver to fetch elsewhere.
     partial_keys: BTreeSet<Key>,
 }
 
 enum TransferPhase {
-    /// The sender is scanning its records, and XORing them into the symbols from the receiver.
+    /// The sender is scanning its records and XORing them into the receiver's summary (sketch), so that equal
+    /// records cancel out.
     Sketching {
         sketch: Sketch,
         symbols_received: usize,
@@ -50,15 +52,16 @@ enum TransferPhase {
         sketch: Sketch,
         symbols_received: usize,
     },
-    /// The sender is sending the records with these keys. All other records were equal when they were
-    /// scanned, which was after `initial_vector` was read.
+    /// The sender is sending only the records with these keys. All other records were equal on both replicas
+    /// when they were scanned, so the receiver already has their writes up to `vector_before_transfer`.
     SendingDifferences(BTreeSet<Key>),
     SendingAll,
     Done,
 }
 
 impl TransferOut {
-    /// Starts a transfer of `partition`. It sends all records, unless the receiver provides a sketch.
+    /// Starts sending `partition`. The transfer includes all records, unless the receiver provides a summary
+    /// of the records that it already has.
     #[must_use]
     pub fn new(replica: Arc<dyn Replica>, partition: Partition, chunk_bytes_max: usize) -> Self {
         // Read the vector before the first record, so that the records contain every write that the vector
@@ -82,8 +85,9 @@ impl TransferOut {
         }
     }
 
-    /// Processes the sketch symbols in a request from the receiver. Pass the first request before producing
-    /// any chunk, and later requests only when [`Self::awaits_symbols`] returns true.
+    /// Processes a request that carries part of the receiver's record summary (sketch symbols). Pass the
+    /// first request before producing any chunk, and later requests only when
+    /// [`Self::is_awaiting_sketch_symbols`] returns `true`.
     ///
     /// # Errors
     /// Fails if the symbols are malformed or were not requested.
@@ -111,15 +115,17 @@ impl TransferOut {
         Ok(())
     }
 
-    /// Returns whether the sender needs more symbols to find the differing records. If so, pass the
-    /// receiver's next request to [`Self::handle_request`] before producing another chunk.
+    /// Returns whether the sender needs more of the receiver's record summary to find the differing records.
+    /// If so, pass the receiver's next request to [`Self::handle_reconcile_request`] before producing another
+    /// chunk.
     #[must_use]
     pub fn awaits_symbols(&self) -> bool {
         matches!(self.phase, TransferPhase::AwaitingSymbols { .. })
     }
 
     /// Returns the next chunk, or `None` after the last one. A chunk can exceed `chunk_bytes_max` by one
-    /// record, and the last chunk also by the keys of partial records.
+    /// record. The last chunk can exceed it further, because it also lists the keys of the records that are
+    /// incomplete on this node.
     ///
     /// # Errors
     /// Fails if the engine cannot read its records.
@@ -220,8 +226,9 @@ impl TransferOut {
     }
 }
 
-/// Tries to decode the first `received` symbols, which must include the records of both replicas, and returns
-/// the next phase. Falls back to sending all records if even the full sketch cannot be decoded.
+/// Tries to find the differing records from the first `symbols_received` cells of `sketch`, and returns the
+/// transfer's next phase. Those cells must already combine the records of both replicas. Falls back to
+/// sending all records if even the whole sketch is not enough.
 fn phase_after_decoding(sketch: Sketch, symbols_received: usize) -> TransferPhase {
     match sketch.differing_keys(symbols_received) {
         Some(keys) => TransferPhase::SendingDifferences(keys),

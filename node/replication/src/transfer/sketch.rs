@@ -16,21 +16,22 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 pub(super) const SYMBOL_BYTES: usize = 32;
 
-/// The number of symbols in the first request, which is usually enough to find one changed record.
+/// The number of sketch cells (symbols) that the receiver sends in its first request. That is usually enough
+/// to find one changed record.
 pub(super) const SYMBOLS_MIN: usize = 8;
 
-/// The maximum number of symbols in a sketch (2 MiB), enough to find about 23,000 changed records. If more
-/// records differ, the whole partition is sent.
+/// The maximum number of cells (symbols) in the summary of a partition's records. They take 2 MiB, and can
+/// identify about 23,000 changed records. If more records differ, the whole partition is sent.
 const SYMBOLS_MAX: usize = 1 << 16;
 
-/// One cell of a sketch: the XOR of a subset of the items. An item is a key together with a hash of its
-/// record.
+/// One cell of an invertible Bloom lookup table that summarizes a partition's records. It is the XOR of
+/// several items, each of which is a record's key and a hash of that record.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 struct Symbol {
     key: u128,
     record_hash: u64,
-    /// The XOR of the items' checksums. It matches the hash of `key` and `record_hash` only if the symbol
-    /// contains exactly one item.
+    /// The XOR of the checksums of all items in this cell. It matches the hash of the other two fields only
+    /// if the cell contains exactly one item.
     checksum: u64,
 }
 
@@ -49,8 +50,8 @@ impl Symbol {
         self.checksum ^= other.checksum;
     }
 
-    /// Returns the indexes of the symbols that include this item, in ascending order. Symbol `i` includes it
-    /// with probability `1 / (1 + i / 2)`.
+    /// Returns the indexes of the sketch cells that this item is XORed into, in ascending order. Cell `i` is
+    /// chosen with probability `1 / (1 + i / 2)`. `self` must contain exactly one item.
     fn symbol_indexes(self) -> impl Iterator<Item = usize> {
         // Seed the sequence from the item, so that both replicas map the item to the same symbols.
         let mut random = self.checksum;
@@ -63,7 +64,8 @@ impl Symbol {
     }
 }
 
-/// A summary of a partition's records, as a fixed number of symbols.
+/// A compact summary of a partition's records (an invertible Bloom lookup table). XORing two replicas'
+/// summaries reveals which records differ.
 pub(super) struct Sketch {
     /// The seed for record hashes. Each transfer uses a new seed, so that a hash collision cannot hide the
     /// same difference twice.
@@ -72,8 +74,8 @@ pub(super) struct Sketch {
 }
 
 impl Sketch {
-    /// Creates an empty sketch, sized for a receiver that has `record_count` records. If the difference is
-    /// too large for that size, sending all records costs about as much.
+    /// Creates an empty sketch, sized for a receiver that has `record_count` records. A larger sketch would
+    /// not help: if this size is too small to find the differences, sending all records costs about as much.
     pub(super) fn new(seed: u64, record_count: u64) -> Self {
         let len = usize::try_from(record_count).unwrap_or(usize::MAX).clamp(SYMBOLS_MIN, SYMBOLS_MAX);
         Self { seed, symbols: vec![Symbol::default(); len] }
@@ -91,7 +93,7 @@ impl Sketch {
             .for_each(|index| self.symbols[index].xor(item));
     }
 
-    /// Encodes up to `count` symbols, starting at index `first`.
+    /// Encodes up to `count` of the sketch's cells for sending, starting at index `first`.
     pub(super) fn encode(&self, first: usize, count: usize) -> Bytes {
         let mut out = Vec::new();
         for symbol in self.symbols.iter().skip(first).take(count) {
@@ -102,9 +104,9 @@ impl Sketch {
         out.into()
     }
 
-    /// XORs another sketch's `encoded` symbols into this sketch, starting at index `first`. Returns the
-    /// number of symbols, or `None` if the input is empty, ends in an incomplete symbol, or exceeds this
-    /// sketch.
+    /// XORs the `encoded` cells of another replica's sketch into this sketch, starting at index `first`, so
+    /// that equal records cancel out. Returns the number of cells. Returns `None` if the input is empty, ends
+    /// in an incomplete cell, or extends past the end of this sketch.
     pub(super) fn subtract(&mut self, first: usize, mut encoded: &[u8]) -> Option<usize> {
         let count = encoded.len() / SYMBOL_BYTES;
         if count == 0 || !encoded.len().is_multiple_of(SYMBOL_BYTES) {
@@ -120,8 +122,9 @@ impl Sketch {
         Some(count)
     }
 
-    /// Decodes the keys of the items that remain after [`Self::subtract`]. Returns `None` if the first
-    /// `count` symbols are not enough.
+    /// Returns the keys of the records that differ between the two replicas, after
+    /// [`Self::subtract_encoded_symbols`] has combined their sketches. Returns `None` if the first `count`
+    /// cells are not enough to identify all of them.
     pub(super) fn differing_keys(&self, count: usize) -> Option<BTreeSet<Key>> {
         let mut symbols = self.symbols.get(..count)?.to_vec();
         let mut candidates: Vec<usize> = (0..count).collect();

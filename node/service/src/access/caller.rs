@@ -12,7 +12,7 @@ use super::usage::ClientUsage;
 use super::{Access, ConcurrencyGuard, Grants, OUTCOME_OK, Role, sanitize_namespace};
 use crate::audit::Entry;
 
-/// The sender of a request, with access to the grants and limits that apply to it.
+/// The sender of a request. Its methods enforce the sender's grants and limits.
 #[derive(Clone)]
 pub struct Caller {
     pub(super) access: Arc<Access>,
@@ -54,8 +54,8 @@ impl Caller {
         })
     }
 
-    /// Charges the commands that a script has already run to the client's rate limit. This never fails,
-    /// because rejecting a command would abort the script halfway.
+    /// Charges `requests` to the client's rate limit, for commands that a Redis Lua script has already run.
+    /// Never fails, because rejecting a command would abort the script halfway.
     pub fn charge_requests(&self, requests: u64) {
         let limit = self.client_and_grants().and_then(|(client, grants)| grants.calls_per_second_max(client));
         if let (Some(usage), Some(per_second)) = (&self.usage, limit) {
@@ -75,7 +75,8 @@ impl Caller {
             .map_or((BTreeSet::new(), false), |(client, grants)| grants.granted_namespaces(client, role))
     }
 
-    /// Waits until the client no longer has `role` in `namespace`, and returns the resulting error.
+    /// Waits until a change to the grants removes the client's `role` in `namespace`, and returns the
+    /// `NOT_GRANTED` error.
     pub(crate) async fn wait_until_denied(&self, method: &str, role: Role, namespace: &str) -> Failure {
         self.access.wait_for_grants(|| self.require_role(method, role, namespace).err()).await
     }
@@ -114,8 +115,8 @@ impl Caller {
         Err(self.access.deny(client, method, role, Some(namespace)))
     }
 
-    /// Counts a waiting request against the client's in-flight limit, if it has one, until the returned guard
-    /// is dropped.
+    /// Counts a request against the client's limit on in-flight requests until the returned guard is dropped.
+    /// Returns `None` if the client has no such limit, and fails if the limit is reached.
     pub(crate) fn acquire_in_flight_slot(&self) -> Result<Option<ConcurrencyGuard>, Failure> {
         let Some((client, grants)) = self.client_and_grants() else { return Ok(None) };
         let Some((usage, limit)) = self.usage.as_ref().zip(grants.in_flight_requests_max(client)) else {
@@ -183,7 +184,8 @@ impl Caller {
         }
     }
 
-    /// Returns whether list responses may show `namespace` to the client.
+    /// Returns whether the client has any role in `namespace`. Responses that list namespaces omit those in
+    /// which it has none.
     #[must_use]
     pub fn can_see_namespace(&self, namespace: &str) -> bool {
         self.client_and_grants().is_none_or(|(client, grants)| grants.can_see_namespace(client, namespace))

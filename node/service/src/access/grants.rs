@@ -69,7 +69,7 @@ struct ClientLimits {
 pub(super) struct Quota {
     namespace: String,
     pub(super) sessions_max: Option<u64>,
-    /// The maximum total size of the namespace's session records.
+    /// The maximum total size of the namespace's session records on one node, in bytes.
     pub(super) bytes_max: Option<u64>,
 }
 
@@ -149,8 +149,8 @@ impl Grants {
         })
     }
 
-    /// Returns the namespaces in which `client` is granted `role` by name, and whether that list is complete.
-    /// The list is incomplete if any of these grants uses a wildcard.
+    /// Returns the namespaces that the client's grants of `role` name explicitly, and whether that list is
+    /// complete. The list is incomplete if any of these grants uses a wildcard.
     pub(super) fn granted_namespaces(&self, client: &str, role: Role) -> (BTreeSet<String>, bool) {
         let grants =
             self.grants_for(client).filter(|grant| grant.roles.iter().any(|granted| granted.includes(role)));
@@ -183,8 +183,8 @@ impl Grants {
         self.limits_for(client)?.connections_max
     }
 
-    /// Returns how many of the client's requests may be waiting on each node, or `None` if it has no
-    /// per-client limit.
+    /// Returns the maximum number of in-flight requests that the client may have on each node, or `None` if
+    /// it has no per-client limit.
     pub(super) fn in_flight_requests_max(&self, client: &str) -> Option<u32> {
         self.limits_for(client)?.calls_under_way_max
     }
@@ -206,7 +206,8 @@ impl Grants {
 }
 
 impl ClientLimits {
-    /// Fills in the limits that this entry leaves unset from an earlier entry for the same client.
+    /// Returns these limits, with each unset limit taken from `earlier`, a previous `[[limit]]` entry for the
+    /// same client.
     fn with_fallback(self, earlier: &Self) -> Self {
         Self {
             calls_per_second_max: self.calls_per_second_max.or(earlier.calls_per_second_max),

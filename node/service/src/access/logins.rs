@@ -14,7 +14,7 @@ use super::Access;
 /// The number of wrong passwords for one address and user after which logins are delayed.
 const FAILURES_BEFORE_DELAY: u64 = 5;
 const LOGIN_DELAY: Duration = Duration::from_secs(1);
-/// A source's failure count is reset after this long without a failed login.
+/// The time without a failed login after which the failure count of a host and user is reset.
 const FAILURE_TTL: Duration = Duration::from_secs(60);
 const TRACKED_SOURCES_MAX: usize = 4_096;
 
@@ -36,7 +36,7 @@ impl LoginSource {
     }
 }
 
-/// Each source's number of failed logins, and the monotonic time of its latest failure.
+/// The number of failed logins for each `LoginSource`, and the monotonic time of its latest failure.
 #[derive(Default)]
 pub(super) struct FailedLogins(Mutex<BTreeMap<LoginSource, (u64, Duration)>>);
 
@@ -63,8 +63,8 @@ impl FailedLogins {
 }
 
 impl Access {
-    /// Runs the password `check`, after a delay if `source` has failed too often. `check` returns `None` for
-    /// a wrong password, which is counted and audited.
+    /// Runs `check`, which verifies a password and returns `None` if it is wrong. A wrong password is counted
+    /// and audited. If `source` has had too many recent failures, the check is delayed.
     pub async fn log_in<T>(&self, source: LoginSource, check: impl FnOnce() -> Option<T>) -> Option<T> {
         if self.failed_logins.recent_failures(&source, self.clock.monotonic()) >= FAILURES_BEFORE_DELAY {
             tokio::time::sleep(LOGIN_DELAY).await;

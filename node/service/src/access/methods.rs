@@ -45,8 +45,8 @@ impl Role {
     }
 }
 
-/// The path of every gRPC method that clients can call, and the role that it requires. `None` means that any
-/// grant is enough.
+/// The path of every gRPC method that clients can call, with the role that the method requires. `None` means
+/// that the method is open to every client that has at least one grant.
 pub const METHODS: &[(&str, Option<Role>)] = &[
     ("/sojourn.session.v1.SessionService/Create", Some(Role::App)),
     ("/sojourn.session.v1.SessionService/Get", Some(Role::Read)),
@@ -127,8 +127,8 @@ pub(super) fn short_method_name(path: &str) -> &str {
     path.rsplit('/').next().unwrap_or(path)
 }
 
-/// Returns the role that the method at `path` requires, or `None` if any grant is enough. Unknown methods
-/// require [`Role::Operate`].
+/// Returns the role that the gRPC method at `path` requires, or `None` if every client with a grant may call
+/// it. Unknown methods require [`Role::Operate`].
 #[must_use]
 pub const fn role_of(path: &str) -> Option<Role> {
     let mut index = 0;

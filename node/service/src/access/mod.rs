@@ -36,8 +36,9 @@ use crate::audit::{Audit, Entry};
 /// The maximum number of clients whose usage is tracked. When it is exceeded, all usage counters are reset.
 const TRACKED_CLIENTS_MAX: usize = 10_000;
 
-/// How many denied requests of one client are audited in a burst, before the rate drops to one per second.
-/// Without a limit, a client with no grants could flood the audit log until rotation deleted its history.
+/// The number of denied requests per client that may be audited in a burst. After the burst, one denial per
+/// second is audited. Without this limit, a client with no grants could flood the audit log until file
+/// rotation deleted the older entries.
 const DENIAL_LINES_BURST: u64 = 1_000;
 
 /// The outcome that the audit log records for a successful request.
@@ -46,8 +47,8 @@ const OUTCOME_OK: &str = "OK";
 /// A node's access control state: the current grants, each client's usage, and the audit log.
 pub struct Access {
     grants: RwLock<Option<Arc<Grants>>>,
-    /// Lets requests skip the `grants` lock while access control is disabled. It never returns to `false`,
-    /// because grants can be replaced but not removed.
+    /// Whether a grants file is loaded. Requests check this flag to skip the `grants` lock while access
+    /// control is disabled. The flag is never cleared, because grants can be replaced but not removed.
     has_grants: AtomicBool,
     /// Signaled when the grants are replaced, to wake the streams and connections that depend on them.
     grants_changed: watch::Sender<()>,
@@ -133,16 +134,17 @@ impl Access {
         }
     }
 
-    /// Waits until a client loses its last grant. A client that never had a grant stays connected, so that it
-    /// can receive the error that explains the denial.
+    /// Waits until a client loses its last grant, so that its connection can be closed. Keeps waiting while
+    /// the client has never had a grant, so that such a client stays connected and receives the error that
+    /// explains the denial.
     pub async fn wait_until_revoked(&self, client: &str) {
         let has_grant = || self.grants.read().as_ref().is_none_or(|grants| grants.has_any_grant(client));
         self.wait_for_grants(|| has_grant().then_some(())).await;
         self.wait_for_grants(|| (!has_grant()).then_some(())).await;
     }
 
-    /// Returns the `Caller` for a TLS peer identity. Other nodes are unrestricted, as are in-process
-    /// requests, which have no identity.
+    /// Returns the `Caller` for a TLS peer identity. Grants and limits do not apply to other nodes, or to
+    /// requests from this process, for which `identity` is `None`.
     pub fn caller(self: &Arc<Self>, identity: Option<&PeerIdentity>) -> Caller {
         match identity {
             Some(PeerIdentity::Client { name }) => self.client(name),
@@ -174,8 +176,8 @@ impl Access {
         self.grants.read().as_ref()?.connections_max(name)
     }
 
-    /// Checks whether a client may call the method at `path` in any namespace. [`Caller`] checks the specific
-    /// namespace later.
+    /// Runs the access check that needs no namespace, for the gRPC method at `path`. [`Caller`] later checks
+    /// the client's role in the request's namespace.
     ///
     /// # Errors
     /// Fails with `NOT_GRANTED` if the client has no grants, or if the method requires the `operate` role and
@@ -195,8 +197,8 @@ impl Access {
     }
 }
 
-/// Returns a form of `namespace` that is safe to put in errors and audit lines. The name has not been
-/// validated yet, so it could be huge, or a secret in the wrong field.
+/// Returns `namespace` if it is empty or a valid name, and a placeholder otherwise. Errors and audit lines
+/// must not repeat an invalid name, which could be huge or contain a secret.
 fn sanitize_namespace(namespace: &str) -> &str {
     if namespace.is_empty() || valid_name(namespace) { namespace } else { "(invalid)" }
 }

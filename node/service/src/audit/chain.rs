@@ -7,16 +7,17 @@ use std::fmt::Write as _;
 
 use serde::{Deserialize, Serialize};
 
-/// The text that introduces the seal, which is the last field of every line.
+/// The JSON text that starts a line's last field, `seal`. The seal is the keyed hash that links the line to
+/// the previous line.
 const SEAL_FIELD_PREFIX: &str = ",\"seal\":\"";
-/// The length of a seal, in hexadecimal digits.
+/// The length of a line's seal (its keyed hash), in hexadecimal digits.
 const SEAL_DIGITS: usize = 64;
-/// The text with which every line starts.
+/// The text with which every audit log line starts.
 const LINE_PREFIX: &str = "{\"number\":";
-/// The format version of new lines.
+/// The format version of newly written audit log lines.
 ///
-/// Format 1 lines have no `format` field. In that format, the first line of a rotated log cannot be verified,
-/// and files may contain torn lines.
+/// Lines in the older format 1 have no `format` field. In that format, the first line of a rotated log cannot
+/// be verified, and files may contain lines that a crash left incomplete.
 const FORMAT_VERSION: u32 = 2;
 
 /// The audit record of one request.
@@ -34,7 +35,8 @@ pub struct Entry {
     /// The namespace that the request accessed, if any.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub namespace: String,
-    /// The session key, as it appears in the change feed. It cannot be used as a session ID.
+    /// The session key (a hash of the namespace and session ID) in hexadecimal, as it appears in the change
+    /// feed. It cannot be used as a session ID.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub session: String,
     /// Whether the request logged a principal in.
@@ -43,11 +45,12 @@ pub struct Entry {
     /// `OK`, or the reason why the request was rejected or failed.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub outcome: String,
-    /// The number of lines that were lost before this one.
+    /// The number of earlier entries that were lost, because the queue was full or a crash interrupted a
+    /// write.
     #[serde(skip_serializing_if = "is_zero")]
     pub lost: u64,
     /// The number of earlier denied requests that were not logged individually, because their clients
-    /// exceeded the limit on denial lines.
+    /// exceeded the rate limit on logged denials.
     #[serde(skip_serializing_if = "is_zero")]
     pub omitted_denials: u64,
 }
@@ -56,7 +59,8 @@ fn is_zero(count: &u64) -> bool {
     *count == 0
 }
 
-/// The JSON form of an entry and its position in the chain, before the seal is appended.
+/// The JSON form of an audit entry and its position in the hash chain, before the line's keyed hash (its
+/// seal) is appended.
 #[derive(Serialize)]
 struct UnsealedLine<'a> {
     number: u64,
@@ -70,19 +74,20 @@ struct UnsealedLine<'a> {
     after_format_1: bool,
 }
 
-/// A line that was parsed from the log. Its fields cannot be trusted until its seal has been verified.
+/// A line that was parsed from the audit log. Its fields cannot be trusted until its keyed hash (its seal)
+/// has been verified.
 #[derive(Deserialize)]
 pub(super) struct SealedLine<'a> {
     pub(super) number: u64,
     format: Option<u32>,
-    /// The previous line's seal. The first line of each file includes it, so that the file can be verified
-    /// after older files are deleted.
+    /// The previous line's keyed hash. The first line of each file includes it, so that the file can be
+    /// verified after older files are deleted.
     previous: Option<&'a str>,
-    /// Whether the preceding lines were written in format 1. The seal covers this flag, so an attacker cannot
-    /// pass off edits as format 1 leftovers.
+    /// Whether the preceding lines were written in the older format 1, which is verified less strictly. This
+    /// flag is authenticated, so an attacker cannot set it to hide edits.
     #[serde(default)]
     pub(super) after_format_1: bool,
-    /// The part of the line that the seal authenticates.
+    /// The text that the line's keyed hash authenticates: everything before the `seal` field.
     #[serde(skip)]
     text: &'a str,
     #[serde(skip)]
@@ -90,7 +95,8 @@ pub(super) struct SealedLine<'a> {
 }
 
 impl<'a> SealedLine<'a> {
-    /// Parses a line, given without its line break. Returns `None` if it is not a complete, sealed line.
+    /// Parses a line, given without its line break. Returns `None` if the line is not valid JSON that ends
+    /// with a `seal` field.
     pub(super) fn parse(line: &'a [u8]) -> Option<Self> {
         let line = str::from_utf8(line).ok()?;
         let (text, rest) = line.rsplit_once(SEAL_FIELD_PREFIX)?;
@@ -104,8 +110,8 @@ impl<'a> SealedLine<'a> {
     }
 }
 
-/// Returns whether `line` could be the remainder of a write that a crash interrupted. After a power failure,
-/// the missing part may read as zeros.
+/// Returns whether `line` could be an audit log line that a crash left incomplete. Trailing zero bytes are
+/// ignored, because unwritten data may read as zeros after a power failure.
 pub(super) fn is_torn(line: &[u8]) -> bool {
     let line = String::from_utf8_lossy(line);
     let line = line.trim_end_matches('\0');
@@ -114,7 +120,7 @@ pub(super) fn is_torn(line: &[u8]) -> bool {
     LINE_PREFIX.starts_with(line) || line.starts_with(LINE_PREFIX) && is_unfinished()
 }
 
-/// The head of the hash chain: the number and seal of the last line.
+/// The state of the audit log's hash chain: the number and keyed hash of the last line.
 #[derive(Clone)]
 pub(super) struct Chain {
     key: [u8; 32],
@@ -130,7 +136,8 @@ impl Chain {
         Self { key, node: node.to_owned(), last_number: 0, last_seal: String::new(), ends_in_format_1: false }
     }
 
-    /// Seals `entry` as the next line, advances the chain, and returns the line with its line break.
+    /// Formats `entry` as the next line, with its keyed hash and line break, and advances the chain. Set
+    /// `starts_file` for a file's first line, which includes the previous line's hash.
     pub(super) fn append_line(&mut self, entry: &Entry, starts_file: bool) -> String {
         self.last_number += 1;
         let line = UnsealedLine {
@@ -154,7 +161,8 @@ impl Chain {
         hasher.update(self.last_seal.as_bytes()).update(text.as_bytes()).finalize().to_hex().to_string()
     }
 
-    /// Starts the chain at the oldest remaining line. Returns whether that line is authentic.
+    /// Starts the chain at `line`, the oldest line that file rotation has not deleted. Returns whether that
+    /// line is authentic.
     pub(super) fn verify_first(&mut self, line: &SealedLine<'_>) -> bool {
         if let Some(previous) = line.previous {
             previous.clone_into(&mut self.last_seal);
@@ -163,7 +171,7 @@ impl Chain {
         self.verify_next(line)
     }
 
-    /// Advances the chain to `line`. Returns whether the line has the expected number and a valid seal.
+    /// Advances the chain to `line`. Returns whether the line has the expected number and a valid keyed hash.
     pub(super) fn verify_next(&mut self, line: &SealedLine<'_>) -> bool {
         let is_valid =
             self.last_number.checked_add(1) == Some(line.number) && self.compute_seal(line.text) == line.seal;

@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 use super::AuditConfig;
 use super::chain::{Chain, Entry, SealedLine, is_torn};
 
-/// How many bytes to read initially from the end of a file to find its last line. The window grows if needed,
-/// because earlier releases could write longer lines.
+/// The number of bytes that are first read from the end of a file to find its last line. More are read if
+/// needed, because earlier releases could write longer lines.
 const INITIAL_TAIL_BYTES: u64 = 64 << 10;
 
 /// The writer for the current audit log file.
@@ -17,10 +17,11 @@ pub(super) struct LogFile {
     config: AuditConfig,
     file: Option<File>,
     chain: Chain,
-    /// Whether the current file has a sealed line. If so, the next line does not need to repeat the previous
-    /// seal.
+    /// Whether the current file already has a complete line. If not, the next line must include the previous
+    /// line's hash, so that the file can be verified without older files.
     has_sealed_line: bool,
-    /// Whether a torn line was removed when the log was opened. The log must then report one lost line.
+    /// Whether opening the log removed a last line that a crash had left incomplete. The log must then report
+    /// one lost line.
     pub(super) removed_torn_line: bool,
 }
 
@@ -72,7 +73,8 @@ impl LogFile {
         Ok(())
     }
 
-    /// Makes a file end with a line break, by adding a missing one or truncating a torn line.
+    /// Makes a file end with a line break, by adding a missing line break or by truncating an incomplete last
+    /// line.
     fn repair_tail(&mut self, path: &Path, tail: &FileTail) -> io::Result<()> {
         let open = || OpenOptions::new().append(true).open(path);
         match tail.ending {
@@ -108,8 +110,8 @@ impl LogFile {
         Ok(())
     }
 
-    /// Seals `entries` on a copy of the chain, so that a failed write does not advance it. Returns the lines
-    /// and the updated copy.
+    /// Formats `entries` as hash-chained lines, and returns the lines and the advanced chain. Works on a copy
+    /// of the chain, so that a failed write leaves `self.chain` unchanged.
     fn seal_entries(&self, entries: &[Entry], starts_file: bool) -> (String, Chain) {
         let mut chain = self.chain.clone();
         let lines = entries
@@ -152,12 +154,12 @@ impl LogFile {
     }
 }
 
-/// What was found at the end of a log file.
+/// The state of the end of an audit log file: its last complete line, and any incomplete lines after it.
 struct FileTail {
-    /// The last complete line that has a seal, if there is one.
+    /// The last complete line, or `None` if the file has no complete line.
     last_sealed_line: Option<Vec<u8>>,
-    /// Whether newline-terminated torn lines follow the last sealed line. Only format 1 left such lines
-    /// behind.
+    /// Whether incomplete lines that end with a line break follow the last complete line. Only the older log
+    /// format 1 left such lines after a crash.
     has_torn_lines: bool,
     ending: FileEnding,
 }

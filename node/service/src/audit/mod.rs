@@ -47,8 +47,8 @@ struct WriterState {
 }
 
 impl Audit {
-    /// Opens the audit log and continues after its last line. `key` authenticates the lines, and each line
-    /// includes the name `node`.
+    /// Opens the audit log for appending. `key` is the secret that authenticates the lines, and `node` is the
+    /// node name that each line includes.
     ///
     /// # Errors
     /// Fails if the file cannot be read or written, or if it does not end with an audit log entry.
@@ -70,7 +70,7 @@ impl Audit {
         Ok(Arc::new(Self { queue, state, on_failure: config.on_failure, clock: env.clock.clone() }))
     }
 
-    /// Checks whether an audited request may proceed.
+    /// Checks that a request that must be audited may run, given the current state of the audit log.
     ///
     /// # Errors
     /// Fails if the log cannot be written and `audit.on_failure` is `refuse`.
@@ -83,7 +83,8 @@ impl Audit {
         Ok(())
     }
 
-    /// Counts a denied request that does not get its own line. The next line reports the count.
+    /// Counts a denied request that is not logged individually, because its client has had too many denials.
+    /// The next audit entry reports the count.
     pub fn count_omitted_denial(&self) {
         self.state.omitted_denials.fetch_add(1, Ordering::Relaxed);
     }
@@ -109,7 +110,7 @@ impl Drop for Audit {
     }
 }
 
-/// Writes queued entries in batches, and retries failed writes, until the `Audit` is dropped.
+/// Writes queued entries in batches, and retries failed writes, until the `AuditLog` is dropped.
 fn run_writer(
     mut receiver: mpsc::Receiver<Entry>,
     mut file: LogFile,
@@ -132,7 +133,7 @@ fn run_writer(
             if !state.has_failed.swap(true, Ordering::Relaxed) {
                 sojourn_base::error!(%error, "cannot write the audit log");
             }
-            // The `Audit` has been dropped, so stop retrying instead of blocking the shutdown.
+            // The `AuditLog` has been dropped, so stop retrying instead of blocking the shutdown.
             if receiver.is_closed() {
                 return;
             }

@@ -19,8 +19,8 @@ pub struct VerifiedLog {
     pub files: u32,
     /// The number of incomplete lines, which a process leaves if it stops during a write.
     pub torn: u64,
-    /// Whether the first line was verified. This is `false` only for a rotated format 1 log, whose first line
-    /// does not include the previous seal.
+    /// Whether the first line was verified. This is `false` only for a rotated log in the older format 1,
+    /// whose first line does not include the previous line's hash.
     pub first_is_verified: bool,
 }
 
@@ -70,8 +70,8 @@ pub fn verify(path: &Path, key: [u8; 32]) -> Result<VerifiedLog, VerifyError> {
 struct Verifier {
     chain: Chain,
     summary: VerifiedLog,
-    /// The error for a line that is acceptable only in format 1. It is discarded if an authentic line proves
-    /// that the log used that format.
+    /// The error for a line that only the older log format 1 permits, such as an incomplete line. The error
+    /// is discarded if an authentic line proves that the log used that format.
     deferred_error: Option<VerifyError>,
 }
 

@@ -8,7 +8,8 @@ use tokio::sync::SemaphorePermit;
 
 use super::{Attempt, Coordinator, Deadline, Progress, Target};
 
-/// How long a request waits for this node to catch up. It allows for one round trip between regions.
+/// The maximum time that a request waits for this node to catch up on replicated writes. It is long enough
+/// for one round trip between regions.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(300);
 
 impl Coordinator {
@@ -25,7 +26,8 @@ impl Coordinator {
         self.run_with_deadline(timeout, handler).await
     }
 
-    /// Acquires an in-flight slot, which makes a graceful shutdown wait for the request.
+    /// Acquires one of this node's slots for in-flight requests. A graceful shutdown waits until the slot is
+    /// released. Fails if the node is not ready or has no free slot.
     pub(crate) fn acquire_slot(&self) -> Result<SemaphorePermit<'_>, Failure> {
         let slot = self.in_flight_slots.try_acquire();
         // Shutdown marks the node as not ready and then waits for all slots. Taking the slot before the
@@ -37,8 +39,9 @@ impl Coordinator {
         })
     }
 
-    /// Returns the wall-clock time in milliseconds since the Unix epoch. If the clock cannot be trusted, the
-    /// request goes through admission first, which decides what error the client gets.
+    /// Returns the wall-clock time in milliseconds since the Unix epoch. If the clock cannot be trusted, an
+    /// admitted request fails. Any other request first waits for admission, whose checks then produce the
+    /// client's error.
     pub(super) fn now_ms(&self, progress: &Progress) -> Attempt<u64> {
         self.engine.trusted_wall_ms().or_else(|error| {
             progress.require_admission()?;
@@ -94,13 +97,14 @@ impl Coordinator {
         }
     }
 
-    /// Waits for this node to catch up, but only briefly, so that the client still has time to try another
-    /// node.
+    /// Waits up to `CATCH_UP_TIMEOUT` for this node to catch up with its peers, and otherwise fails. The
+    /// timeout is short, so that the client still has time to try another node.
     pub async fn require_caught_up(&self) -> Result<(), Failure> {
         self.wait_until_caught_up(CATCH_UP_TIMEOUT).await
     }
 
-    /// Returns whether this node has recently applied a write to the session with this idempotency key.
+    /// Returns whether this node has recently applied a write that had `idempotency_key` to the session in
+    /// `target`.
     #[must_use]
     pub fn has_applied_write(&self, target: Target, idempotency_key: &[u8]) -> bool {
         self.engine.is_duplicate_request(&target.key, idempotency_key)

@@ -11,23 +11,24 @@ use super::commit::{PendingCommit, PendingConfirmation};
 use super::principals::{Eviction, Listing, PendingLogin};
 use super::receipt::AwaitedRegions;
 
-/// The result of one non-blocking attempt at a request. It is a `Result` so that `?` propagates both failures
-/// and waits.
+/// The result of one non-blocking attempt at a request: a value, a failure, or what the request must wait
+/// for. The last two are both errors, so that `?` propagates either.
 pub type Attempt<T, W = Wait> = Result<T, AttemptError<W>>;
 
 /// The reason why an attempt produced no value: the request either failed or must wait.
 pub enum AttemptError<W = Wait> {
     /// The request failed with this error.
     Failed(Failure),
-    /// The request can continue after this wait.
+    /// The request cannot continue until the contained wait has completed.
     Wait(W),
 }
 
-/// What a request must wait for before its next attempt. [`Coordinator::resume`](super::Coordinator::resume)
-/// does the waiting.
+/// What a request must wait for before its next attempt.
+/// [`Coordinator::resume_request`](super::Coordinator::resume_request) does the waiting.
 pub enum Wait {
-    /// Waits for an in-flight slot and a deadline. A request needs both before it makes a change that is
-    /// followed by a wait, so that an overload error always means that nothing has changed.
+    /// Waits for the request to be admitted, which gives it an in-flight slot and a deadline. A write that
+    /// waits after it commits must be admitted first, so that an overload error always means that nothing was
+    /// changed.
     Admission,
     /// Waits for a session's record to load from disk.
     Record(Key),
@@ -37,20 +38,20 @@ pub enum Wait {
     CausalToken(Target, Bytes),
     /// Waits for the session's state from as many other replicas as the read's consistency level requires.
     Quorum(Target, Consistency),
-    /// Waits for a lookup on the other replicas, because the session is unknown or expired here. Carries the
-    /// request's causal token.
+    /// Waits while the other replicas are queried for a session that is unknown or expired on this replica.
+    /// The `Bytes` are the request's causal token.
     Lookup(Target, Bytes),
-    /// Waits for other replicas to supply the missing part of a partial record.
+    /// Waits for other replicas to supply a session record that this replica has received only in part.
     RecordCompletion(Target),
-    /// Waits for the write that records the use of a replaced session ID. The request then fails with the
-    /// given error.
+    /// Waits for the write that records that a client used a session ID that a rotation has replaced. The
+    /// request then fails with the given error.
     ReplayRecording(Target, Box<Failure>),
     /// Waits for the write that permanently evicts the sessions above a principal's session limit.
     Eviction(Box<Eviction>),
     /// Waits for the write that adds a login to its principal's session list.
     Login(Box<PendingLogin>),
-    /// Waits for the write that copies a session's list entry into its principal's record for the current
-    /// period.
+    /// Waits for the write that keeps a long-lived session in its principal's session list. A principal has
+    /// one record per 100-day period, and the entry is copied into the current one.
     ListingRenewal(Box<Listing>),
     /// Waits for the write that removes a session from its principal's session list.
     ListingRemoval(Box<Listing>),
@@ -66,7 +67,7 @@ pub enum Wait {
 }
 
 impl<W> AttemptError<W> {
-    /// Applies `convert` to a wait, and leaves a failure unchanged.
+    /// Applies `convert` to the value of a `MustWait`, and leaves a `Failed` unchanged.
     pub(crate) fn map_wait<V>(self, convert: impl FnOnce(W) -> V) -> AttemptError<V> {
         match self {
             Self::Failed(failure) => AttemptError::Failed(failure),
@@ -75,7 +76,8 @@ impl<W> AttemptError<W> {
     }
 }
 
-/// Moves a failure into the `Ok` value so that the caller can handle it, while `?` still propagates waits.
+/// Converts a failed attempt into `Ok(Err(failure))`, so that the caller can handle the failure while `?`
+/// still propagates `MustWait`.
 pub(super) fn catch_failure<T>(attempt: Attempt<T>) -> Attempt<Result<T, Failure>> {
     match attempt {
         Ok(value) => Ok(Ok(value)),

@@ -12,7 +12,8 @@ use sojourn_model::session::{Dot, Origin, Partition, ReplicaId, VersionVector};
 
 const FORMAT_VERSION: u8 = 1;
 
-/// The maximum accepted token size, in bytes. A version vector with 1,000 origins takes about 8,000 bytes.
+/// The maximum accepted size of a causal token, in bytes. For comparison, a token whose version vector has
+/// 1,000 entries takes about 8,000 bytes.
 const TOKEN_BYTES_MAX: usize = 64 * 1024;
 
 /// A decoded causal token, which identifies a set of writes in one partition.
@@ -20,7 +21,8 @@ const TOKEN_BYTES_MAX: usize = 64 * 1024;
 pub struct CausalToken {
     /// The partition that the version vector belongs to.
     pub partition: Partition,
-    /// The highest sequence number that the token covers for each origin.
+    /// The writes that the token covers, as the highest sequence number from each node incarnation that
+    /// accepted writes.
     pub vector: VersionVector,
 }
 

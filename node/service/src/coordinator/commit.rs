@@ -21,10 +21,11 @@ pub struct ResolvedWriteOptions {
     pub(crate) options: WriteOptions,
     /// The limits on the session's content, or `None` to use the node's configuration.
     pub limits: Option<Arc<SessionLimits>>,
-    /// Whether the response includes a receipt, for which other replicas must confirm the write.
+    /// Whether the response includes a revocation receipt. If so, other replicas are asked to confirm the
+    /// write at any consistency level.
     pub(crate) needs_receipt: bool,
-    /// Whether the session ID was randomly generated for this write, so that the engine can skip the disk
-    /// lookup.
+    /// Whether the session ID was randomly generated for this write. No record can exist for such an ID, so
+    /// the engine skips the disk read.
     pub(crate) is_new_key: bool,
 }
 
@@ -44,7 +45,8 @@ impl ResolvedWriteOptions {
     }
 }
 
-/// A command that the engine could not commit on the fast path, saved for the driver to run.
+/// A command that the engine could not commit without waiting, with everything needed to commit it on the
+/// slow path.
 pub struct PendingCommit {
     target: Target,
     command: Command,
@@ -60,7 +62,8 @@ pub struct PendingConfirmation {
 }
 
 impl Coordinator {
-    /// Runs a write without a session validity check. Used for principals, policies and imported records.
+    /// Commits a command without checking that the session is valid, and waits for the required durability
+    /// and consistency. Used for principal records, policy records and imports.
     pub async fn write_unchecked(
         &self,
         target: Target,
@@ -75,8 +78,8 @@ impl Coordinator {
         self.drive(Wait::Admission, deadline, attempt).await
     }
 
-    /// Applies a command, unless an earlier attempt has already done so. [`Self::require_acknowledgment`]
-    /// returns the result.
+    /// Applies a command on this replica, unless an earlier attempt of the request has already done so. The
+    /// result is stored in `progress`, from which [`Self::require_acknowledgment`] returns it.
     pub(super) fn commit(
         &self,
         target: Target,
@@ -102,8 +105,8 @@ impl Coordinator {
         Ok(())
     }
 
-    /// Returns the result of [`Self::commit`] once the write has reached its required durability and
-    /// consistency level.
+    /// Returns the write that [`Self::try_commit_command`] committed, once it has reached the required
+    /// durability and consistency level. Until then, returns what to wait for.
     pub(super) fn require_acknowledgment<'p>(
         target: Target,
         resolved_options: &ResolvedWriteOptions,
@@ -121,8 +124,9 @@ impl Coordinator {
         Ok(committed)
     }
 
-    /// Commits a command on the slow path, waiting for log space, the record and the fsync. If the session is
-    /// missing, expired or partial here, queries the other replicas and retries once.
+    /// Commits a command on the slow path, which waits for log space, disk reads and the fsync. If the
+    /// session is missing, expired or only partly replicated here, queries the other replicas and retries
+    /// once.
     pub(super) async fn wait_for_commit(
         &self,
         commit: PendingCommit,
@@ -148,8 +152,8 @@ impl Coordinator {
         }
     }
 
-    /// Converts the engine's rejection of a write into the client's error. Also records the use of a replaced
-    /// session ID.
+    /// Converts the engine's rejection of a write into the error for the client. If the write used a session
+    /// ID that a rotation has replaced, records that use in the session.
     pub(super) async fn handle_rejected_write(&self, target: Target, error: EngineError) -> Failure {
         match error {
             // The engine reports only that the session was revoked. The time and the reason are in the

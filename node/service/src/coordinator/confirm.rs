@@ -15,7 +15,7 @@ use super::{CausalToken, Coordinator, Deadline, Target};
 /// The number of replicas in each region.
 type ReplicaCounts = BTreeMap<String, usize>;
 
-/// How often other replicas are polled for the state that an earlier request wrote.
+/// The interval between polls that check whether other replicas have received a write.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 impl Coordinator {
@@ -74,8 +74,8 @@ impl Coordinator {
         is_confirmed.then_some(()).ok_or_else(partial_success)
     }
 
-    /// Counts by region the replicas that have the committed state, including this one, and the responding
-    /// replicas that do not.
+    /// Returns two counts per region: the replicas that have the state in `committed`, including this
+    /// replica, and the replicas that responded without that state.
     fn count_up_to_date_replicas(
         &self,
         fetched: &[PeerRecord],
@@ -111,8 +111,8 @@ impl Coordinator {
     }
 }
 
-/// Returns whether another replica has all the writes in `committed`. The replica may also have newer writes:
-/// while clients keep writing, the two states might never be equal.
+/// Returns whether another replica has all the writes in `committed`. A state with additional, newer writes
+/// counts too, because the two states might never be equal while clients keep writing.
 fn has_committed_state(fetched: &PeerRecord, committed: &Committed) -> bool {
     let covers_writes = || !fetched.held_in_part && covers(&fetched.vector, &committed.vector);
     fetched.state.as_ref() == Some(&committed.state) || covers_writes()

@@ -21,7 +21,8 @@ pub struct CreateSession {
     pub absolute_timeout_ms: u64,
     /// Whether to clamp out-of-range timeouts to the nearest allowed value instead of rejecting the request.
     pub clamp_timeouts: bool,
-    /// Whether the session has no absolute timeout. Ignored if the policy sets one.
+    /// Whether to create the session without an absolute timeout. Ignored if the namespace's policy sets an
+    /// absolute timeout.
     pub open_ended: bool,
     /// The session's initial content.
     pub changes: SessionChanges,

@@ -5,9 +5,9 @@ use std::time::Duration;
 use sojourn_base::env::Clock;
 use sojourn_config::ApiConfig;
 
-/// The maximum part of a request's timeout that is reserved for sending the response, so that the client gets
-/// a specific error before it gives up. It allows for a round trip between regions and for load at either
-/// end.
+/// The maximum time that is reserved at the end of a request's timeout for delivering the response, so that
+/// the client receives a specific error before it times out. It covers a round trip between regions, plus
+/// delays on a busy client or node.
 const RESPONSE_MARGIN_MAX: Duration = Duration::from_millis(100);
 
 /// The time by which a request must complete, on the monotonic clock.
@@ -35,8 +35,8 @@ impl Deadline {
         self.expires_at.saturating_sub(clock.monotonic())
     }
 
-    /// Returns how long the request can still wait and leave time for its response to arrive before the
-    /// deadline.
+    /// Returns how long the request may still wait: the time until the deadline, minus a margin for
+    /// delivering the response.
     #[must_use]
     pub fn wait_budget(self, clock: &dyn Clock) -> Duration {
         self.remaining(clock).saturating_sub(self.response_margin)

@@ -1,11 +1,13 @@
-//! The steps that precede a denial of a session: querying other replicas and writing side effects.
+//! The steps that run before a request is denied access to a session: querying other replicas, and recording
+//! an eviction or the use of a replaced session ID.
 
 use bytes::Bytes;
 use sojourn_base::status::{Failure, Reason};
 
 use super::{Attempt, AttemptError, Denial, Progress, Target, Wait};
 
-/// Turns a denial into the request's next wait or its final error.
+/// Decides how a request continues after its session was found invalid: with a wait, such as a query to other
+/// replicas, or with the final error.
 #[derive(Clone, Copy)]
 pub(super) struct DenialHandler<'a> {
     pub(super) target: Target,
@@ -14,12 +16,14 @@ pub(super) struct DenialHandler<'a> {
 }
 
 impl DenialHandler<'_> {
-    /// Fails with the denial of an earlier attempt, if that denial's side effect has already been written.
+    /// Fails with the error that an earlier attempt saved after it recorded an eviction or the use of a
+    /// replaced session ID. Succeeds if there is no such error.
     pub(super) fn check_earlier_denial(self) -> Attempt<()> {
         self.progress.denial.clone().map_or(Ok(()), |denial| Err(denial.into()))
     }
 
-    /// Returns the wait that must complete before `denial` is final, or the error if no wait is left.
+    /// Returns what the request must wait for before `denial` is final, or the client's error if the denial
+    /// is already final.
     pub(super) fn deny(self, denial: Denial, now_ms: u64) -> AttemptError {
         match denial {
             Denial::Expired | Denial::UnknownId => self.not_found(),
@@ -34,8 +38,9 @@ impl DenialHandler<'_> {
         }
     }
 
-    /// Returns a wait for a lookup, or the final error once the lookup is done. The session may be valid on a
-    /// replica whose writes have not arrived here yet.
+    /// Handles a session that is unknown or expired on this replica. First waits for a query to the other
+    /// replicas, which may have writes that have not arrived here yet. After that query, returns the final
+    /// error.
     pub(super) fn not_found(self) -> AttemptError {
         let lookup =
             self.progress.lookup.get_or_wait(|| Wait::Lookup(self.target, self.causal_token.clone()));
@@ -53,8 +58,8 @@ impl DenialHandler<'_> {
         }
     }
 
-    /// Returns a wait for the rest of a partial record, or the final error if that fetch has already been
-    /// tried.
+    /// Handles a record that this replica has only in part. First waits for a fetch from the other replicas.
+    /// After that fetch, returns the final error.
     fn handle_partial_record(self) -> AttemptError {
         let fetched = self.progress.record_completion.get_or_wait(|| Wait::RecordCompletion(self.target));
         fetched.err().unwrap_or_else(|| Failure::incomplete().into())

@@ -8,8 +8,9 @@ use tracing::Instrument;
 use super::{Attempt, AttemptError, Coordinator, Deadline, Progress, Wait};
 
 impl Coordinator {
-    /// Performs `wait`, and then alternates between `attempt` and the waits that it returns until there is a
-    /// result. The loop terminates because each wait records its result in the request's [`Progress`].
+    /// Performs `wait`, and then calls `attempt` and performs each wait that it returns, until it returns a
+    /// result. The loop terminates because each wait stores its result in the [`RequestProgress`], so the
+    /// next attempt gets further.
     pub(super) async fn drive<T>(
         &self,
         mut wait: Wait,
@@ -39,7 +40,8 @@ impl Coordinator {
         }
     }
 
-    /// Drives an attempt that mainly waits for records to load, using the default request deadline.
+    /// Calls `attempt` and performs the waits that it returns, until it returns a result. The waits, which
+    /// are mostly record loads, use the default request deadline.
     pub(super) async fn drive_with_default_deadline<T>(
         &self,
         attempt: impl Fn(&Progress) -> Attempt<T>,
@@ -54,8 +56,9 @@ impl Coordinator {
         Box::pin(self.drive(wait, deadline, |progress| attempt(progress))).await
     }
 
-    /// Performs one of the less frequent waits and stores its result in `progress`. Boxing the future also
-    /// breaks a recursion: some waits are writes, which run in the driver themselves.
+    /// Performs a wait that `drive_to_completion` does not handle inline, and stores its result in
+    /// `progress`. The future is boxed because it is large, and because some waits are writes that call
+    /// `drive_to_completion` recursively.
     fn perform_wait<'a>(
         &'a self,
         wait: Wait,
@@ -64,7 +67,7 @@ impl Coordinator {
     ) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             match wait {
-                // `drive` handles these waits itself.
+                // `drive_to_completion` handles these waits itself.
                 Wait::Admission | Wait::Record(_) | Wait::Sync(_) => {}
                 Wait::DirectoryRecord(key) => {
                     progress.loaded_records.add(key, self.directory.load(key).await)

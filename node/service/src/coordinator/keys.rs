@@ -22,13 +22,13 @@ use super::{
 /// Whether a Redis key exists, according to its record, its principal and its namespace's policy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KeyStatus {
-    /// The key exists. `policy_expires_at_ms` is when the policy's timeouts expire it, in milliseconds since
-    /// the Unix epoch.
+    /// The key exists and has not expired.
     Live {
-        /// When the namespace's policy ends the key, in milliseconds since the Unix epoch.
+        /// When the timeouts of the namespace's policy expire the key, in milliseconds since the Unix epoch.
+        /// `None` unless the policy applies its timeouts to existing keys.
         policy_expires_at_ms: Option<u64>,
     },
-    /// The key has no record.
+    /// This replica has no record for the key.
     Unknown,
     /// Only part of the key's record has been replicated here.
     Partial,
@@ -36,8 +36,8 @@ pub enum KeyStatus {
     Expired,
     /// The key's record is a tombstone.
     Deleted,
-    /// The key's record is still live, but its principal has logged out or a rotation has replaced its
-    /// session ID.
+    /// The key's record has not expired or been deleted, but its principal has logged out or a rotation has
+    /// replaced its session ID.
     LoggedOut,
 }
 
@@ -50,7 +50,8 @@ impl KeyPolicy {
         &self.0.policy
     }
 
-    /// Returns the node's session limits, as lowered by the policy.
+    /// Returns the session limits for the namespace: the node's limits, lowered wherever the policy is
+    /// stricter.
     pub(crate) fn limits(&self) -> &SessionLimits {
         &self.0.limits
     }
@@ -78,8 +79,8 @@ impl Coordinator {
         .await
     }
 
-    /// Returns a key's status and principal without waiting. [`Self::load_key_status`] is the variant that
-    /// waits.
+    /// Returns a Redis key's status and principal, or the required wait if they cannot be determined from
+    /// memory. [`Self::load_key_status`] performs such waits.
     #[inline(always)]
     pub(crate) fn try_key_status<'r>(
         &self,
@@ -110,8 +111,8 @@ impl Coordinator {
         self.drive_with_default_deadline(attempt).await
     }
 
-    /// Checks the validity of a key's session, and returns the resulting status and the principal (empty if
-    /// there is none).
+    /// Checks the validity of the session that stores a Redis key. Returns the key's status and its
+    /// principal, which is empty if no one is logged in.
     #[inline(always)]
     fn key_status<'r>(
         &self,
@@ -141,8 +142,8 @@ impl Coordinator {
         Ok((status, ""))
     }
 
-    /// Returns this replica's record of a key, or empty bytes if there is none. First tries to complete a
-    /// partial record from other replicas.
+    /// Returns this replica's record of a Redis key, or empty bytes if there is none. If the record is only
+    /// partly replicated, first tries to fetch the rest from other replicas.
     pub(crate) async fn load_key_record(&self, key: Key, deadline: Deadline) -> Result<Bytes, Failure> {
         let target = self.target_for_key(key);
         let attempt = |progress: &mut Progress| {
@@ -183,8 +184,8 @@ impl Coordinator {
         Ok(())
     }
 
-    /// Adds a key to the session list of the principal in `auth`, and records the principal's known global
-    /// logouts in `auth`.
+    /// Adds a Redis key to the session list of the principal in `auth`. Stores the principal's earlier global
+    /// logouts in `auth`, so that they do not revoke this login.
     pub(crate) async fn log_in_key(
         &self,
         namespace: &str,
@@ -205,8 +206,9 @@ impl Coordinator {
         }
     }
 
-    /// Copies a key's list entry into its principal's record for the current period, unless the key was
-    /// already used in this period.
+    /// Keeps a Redis key without an absolute timeout in its principal's session list. A principal has one
+    /// record per 100-day period, so the key's entry is copied into the current record if the key was last
+    /// used in an earlier period.
     pub(crate) async fn renew_key_listing(
         &self,
         key: Key,
@@ -220,7 +222,8 @@ impl Coordinator {
         self.renew_listing(&Listing::new(view.namespace(), principal, key), deadline).await
     }
 
-    /// Creates a permanent, empty record in the global partition.
+    /// Creates a permanent, empty record in the global partition. The record's existence serves as a
+    /// cluster-wide flag.
     pub(crate) async fn put_marker(
         &self,
         key: Key,

@@ -15,18 +15,20 @@ pub struct LiveSession {
     pub namespace: String,
     /// When the session was created, in milliseconds since the Unix epoch.
     pub created_at_ms: u64,
-    /// When the session expires regardless of use.
+    /// When the session expires regardless of use, in milliseconds since the Unix epoch.
     pub absolute_deadline_ms: u64,
     /// How long the session stays valid after its last touch, in milliseconds.
     pub idle_timeout_ms: u64,
-    /// When the session was last touched, as far as this replica knows.
+    /// When the session was last touched (marked as in use) as far as this replica knows, in milliseconds
+    /// since the Unix epoch.
     pub last_seen_ms: u64,
     /// When the session expires unless it is touched again, according to its own timeouts and its namespace's
     /// policy.
     pub expires_at_ms: u64,
-    /// When the session ID was last rotated, or 0 if it never was.
+    /// When the session ID was last rotated, in milliseconds since the Unix epoch, or 0 if it never was.
     pub rotated_at_ms: u64,
-    /// The hash of the current session ID. `None` in the response to a forwarded request.
+    /// The hash that identifies the session's current ID. `None` if another node served the request, because
+    /// forwarded responses omit the hash.
     pub id: Option<SecretHash>,
     /// The session's current login, if any.
     pub auth: Option<AuthBlock>,
@@ -88,21 +90,23 @@ impl LiveSession {
     }
 }
 
-/// A borrowed view of a valid session's record, whose content has not been decoded yet.
+/// A borrowed view of a valid session's record. The session's content has not been decoded yet.
 pub struct LiveRecord<'r> {
-    /// The record, from which the login has been moved to `auth`.
+    /// A view of the encoded record. Its login has already been moved to `auth`.
     pub view: SessionView<'r>,
     /// The session's current login, if any.
     pub auth: Option<AuthView<'r>>,
     /// When the session expires unless it is touched again, in milliseconds since the Unix epoch.
     pub expires_at_ms: u64,
-    /// Whether the presented ID has been replaced and is accepted only during its grace period.
+    /// Whether a rotation has replaced the session ID that the client presented. Such an ID is accepted only
+    /// during its grace period.
     pub id_replaced: bool,
     /// When the session's validity was checked, in milliseconds since the Unix epoch.
     pub now_ms: u64,
     /// The names of the attributes to return. If empty, the whole content is returned.
     pub attributes: &'r [String],
-    /// This node's revocation lag for each region, if the request asked for it.
+    /// How far this node may be behind on each region's revocations. Empty unless the request limited this
+    /// lag or asked for it.
     pub staleness: Vec<RegionStaleness>,
 }
 

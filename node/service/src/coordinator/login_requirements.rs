@@ -11,8 +11,8 @@ impl ReadOptions {
     /// Checks that the login meets the read's minimum assurance level and maximum age.
     ///
     /// # Errors
-    /// The session has no login, its level is too low, or the login is too old. The error's `missing` entry
-    /// says which.
+    /// The session has no login, the login's level is too low, or the login is too old. The error's `missing`
+    /// metadata is `login`, `level` or `age`, respectively.
     pub(super) fn check_login(&self, auth: Option<&AuthView<'_>>, now_ms: u64) -> Result<(), Failure> {
         if self.login_level_min == 0 && self.login_age_ms_max.is_none() {
             return Ok(());

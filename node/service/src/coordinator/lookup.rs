@@ -11,11 +11,11 @@ use sojourn_storage::engine::EngineError;
 use super::{CausalToken, Coordinator, Deadline, Target};
 
 impl Coordinator {
-    /// Queries all other replicas and merges their states, if a session that is denied here might be valid
-    /// elsewhere. On success, the caller must check the session again.
+    /// Queries all other replicas and merges their states, if a session that is invalid on this replica might
+    /// be valid on another. On success, the caller must check the session's validity again.
     ///
     /// # Errors
-    /// No replica has a valid session, or the lookup could not be completed.
+    /// No replica has a valid session, or the query could not be completed.
     pub(super) async fn look_up_on_replicas(
         &self,
         target: Target,
@@ -48,9 +48,9 @@ impl Coordinator {
         }
     }
 
-    /// Returns `Some` if this replica's denial may be based on stale state, so that a lookup could change it.
-    /// Returns `None` if the record or the policy cannot be read, because the request then reports that error
-    /// itself.
+    /// Returns `Some` if the session is invalid on this replica, but newer state from other replicas could
+    /// make it valid. Returns `None` otherwise, including when the record or the policy cannot be read,
+    /// because the request then reports that error itself.
     async fn check_for_stale_denial(&self, target: Target) -> Option<PossiblyStaleDenial> {
         let now_ms = self.engine.trusted_wall_ms().ok()?;
         let Some(record) = self.engine.read(target.key).await.ok()? else {
@@ -63,8 +63,8 @@ impl Coordinator {
         check_denial_staleness(Some(&view), &target.shown, now_ms, policy_expiry_ms)
     }
 
-    /// Fetches the rest of a partial record from other replicas. If no replica has it, the record stays
-    /// partial and the request fails with that error.
+    /// Fetches the rest of a record that this replica has received only in part. If no other replica has the
+    /// record, it stays incomplete, and the request's next attempt reports the error.
     pub(super) async fn complete_partial_record(&self, target: Target, deadline: Deadline) {
         let wait = deadline.wait_budget(&*self.env.clock);
         self.lookups

@@ -3,8 +3,8 @@
 //! The request service finds the node that stores the session. On that node, the coordinator checks that the
 //! session is valid, changes it in the engine, and waits for as many other replicas as the consistency level
 //! requires. Each operation is implemented once, as a synchronous [`Attempt`], and a single driver does all
-//! the waiting. Other replicas are reached only through [`Replicas`], so the simulator runs the production
-//! code.
+//! the waiting. Other replicas are reached only through [`ReplicaClient`], so the simulator runs the
+//! production code.
 
 mod admission;
 mod attempt;
@@ -91,7 +91,7 @@ use self::principals::DirectoryReader;
 pub struct CoordinatorParts {
     /// The storage engine that stores this node's sessions.
     pub engine: Arc<Engine>,
-    /// The interface to the other replicas.
+    /// The client for waiting on other replicas and fetching records from them.
     pub replicas: Arc<dyn Replicas>,
     /// Queries other replicas for sessions that this node does not have.
     pub lookups: Arc<Lookups>,
@@ -126,16 +126,16 @@ pub struct Coordinator {
     lookups: Arc<Lookups>,
     /// Maps partitions to their replicas.
     pub router: Router,
-    /// The clock, randomness and task spawning.
+    /// The clock, random number generator and task spawner.
     pub env: Environment,
-    /// The request limits.
+    /// The API settings, such as request timeouts and the in-flight limit.
     pub config: ApiConfig,
     limits: SessionLimits,
     /// The limits for decoding records.
     pub decode_limits: DecodeLimits,
-    /// The request counters.
+    /// The counters behind the request metrics.
     pub counters: Arc<Counters>,
-    /// Whether this node accepts requests.
+    /// Reports whether this node is ready to serve requests.
     pub readiness: Arc<Readiness>,
     /// One permit per in-flight request, up to `api.calls_max`.
     in_flight_slots: Semaphore,
@@ -152,7 +152,8 @@ pub struct Target {
     pub key: Key,
     /// The partition that contains the session.
     pub partition: Partition,
-    /// The hash that identifies which of the session's IDs the client presented.
+    /// Identifies the session ID that the client presented: the hash of the secret that a rotation added to
+    /// the ID, or `SecretHash::FIRST` for the session's original ID.
     pub shown: SecretHash,
 }
 
@@ -184,7 +185,7 @@ impl Coordinator {
         }
     }
 
-    /// Returns whether this node serves `partition`, or else which nodes do.
+    /// Returns whether this node serves `partition`, and if not, which nodes do.
     #[must_use]
     pub fn locate_partition(&self, partition: Partition) -> PartitionLocation {
         self.router.locate_partition(partition)
@@ -195,7 +196,7 @@ impl Coordinator {
         Partition::global(self.partition_count)
     }
 
-    /// Returns the target for a session key, for requests that present no session ID.
+    /// Builds a `SessionTarget` from a session key, for requests that do not include a session ID.
     pub(crate) fn target_for_key(&self, key: Key) -> Target {
         Target { key, partition: self.engine.partition(&key), shown: SecretHash::FIRST }
     }

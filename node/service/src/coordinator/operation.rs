@@ -29,7 +29,8 @@ pub enum Operation {
     Receipt(ReceiptQuery),
 }
 
-/// The result of an [`Operation`]. `R` is the type into which the caller encodes a read.
+/// The result of a [`SessionOperation`]. `R` is the type into which the caller encodes the session that a
+/// read returns.
 pub enum Outcome<R = ReadResult> {
     /// The session that a read found.
     Read(R),
@@ -52,21 +53,21 @@ pub enum Outcome<R = ReadResult> {
 pub struct RequestContext<'a> {
     /// The session's namespace.
     pub namespace: &'a str,
-    /// The session, and the ID that the client presents.
+    /// The session's key and partition, and the hash of the session ID that the client presented.
     pub target: Target,
     /// The operation to run on the session.
     pub operation: &'a Operation,
 }
 
 impl Coordinator {
-    /// Completes a request from memory, or returns what it must wait for. A request that must wait has
-    /// changed nothing.
+    /// Tries to complete a request without waiting. If that is not possible, changes nothing and returns what
+    /// the request must wait for.
     ///
     /// For a read, `encode_read` receives the record and the causal token, so that a front end can encode
     /// them without a copy.
     ///
     /// # Errors
-    /// The request failed, or [`Self::resume`] must continue it.
+    /// The request failed, or [`Self::resume_request`] must continue it.
     pub fn attempt<R>(
         &self,
         context: RequestContext<'_>,
@@ -84,8 +85,9 @@ impl Coordinator {
         self.advance(context, &mut None, &mut Progress::default(), encode_read)
     }
 
-    /// Continues a request after its attempt returned `wait`. Must be called inside [`Self::run_admitted`].
-    /// For a request that has not been attempted yet, pass [`Wait::Admission`].
+    /// Continues a request after its attempt returned `wait`. Must be called inside
+    /// [`Self::run_with_in_flight_slot`]. For a request that has not been attempted yet, pass
+    /// [`WaitReason::Admission`].
     ///
     /// # Errors
     /// No valid session has the ID, the request is invalid, or the requested consistency or durability cannot
@@ -103,7 +105,8 @@ impl Coordinator {
         .await
     }
 
-    /// Runs a request as far as possible without waiting. Both first and repeated attempts use this function.
+    /// Runs a request until it completes or must wait. `plan` and `progress` contain the results of the
+    /// request's earlier attempts, if there were any.
     fn advance<'a, R>(
         &self,
         context: RequestContext<'a>,

@@ -13,16 +13,17 @@ use super::Coordinator;
 pub struct ReadOptions {
     /// The consistency level, or `None` for the policy's default.
     pub consistency: Option<Consistency>,
-    /// A token for the writes that the response must reflect. Empty if there is no such requirement.
+    /// A causal token from an earlier response. The read must see the writes that the token covers. Empty if
+    /// there is no such requirement.
     pub causal_token: Bytes,
-    /// The maximum revocation lag, in milliseconds. The read fails if this node is further behind on any
-    /// region.
+    /// The maximum time by which this node may be behind on any region's revocations, in milliseconds. The
+    /// read fails if the node is further behind.
     pub revocations_staleness_ms_max: Option<u64>,
-    /// Whether the response includes this node's revocation lag for each region.
+    /// Whether the response reports how far this node may be behind on each region's revocations.
     pub report_revocations_staleness: bool,
     /// The names of the attributes to return. If empty, the whole content is returned.
     pub attributes: Vec<String>,
-    /// The minimum assurance level of the session's login, or 0 for no requirement.
+    /// The minimum assurance level (authentication strength) of the session's login, or 0 for no requirement.
     pub login_level_min: u32,
     /// The maximum age of the session's login, in milliseconds.
     pub login_age_ms_max: Option<u64>,
@@ -39,7 +40,8 @@ pub struct WriteOptions {
     pub durability: Option<Durability>,
     /// A client-chosen value that ensures that a retried write is applied only once. Empty if unset.
     pub idempotency_key: Bytes,
-    /// A token for the writes that this write must be ordered after. Empty if there is no such requirement.
+    /// A causal token from an earlier response. This write is ordered after the writes that the token covers.
+    /// Empty if there is no such requirement.
     pub causal_token: Bytes,
 }
 
@@ -80,8 +82,8 @@ impl WriteOptions {
     }
 }
 
-/// Converts the number that the gRPC API and stored policies use into a consistency level. Returns `None` for
-/// 0 and for unknown numbers.
+/// Converts a consistency level's numeric code, as used in the gRPC API and in stored policies, into a
+/// `Consistency`. Returns `None` for 0 (unspecified) and for unknown codes.
 #[must_use]
 pub fn consistency_from_number(number: u64) -> Option<Consistency> {
     match number {
@@ -93,8 +95,8 @@ pub fn consistency_from_number(number: u64) -> Option<Consistency> {
     }
 }
 
-/// Converts the number that the gRPC API and stored policies use into a durability. Returns `None` for 0 and
-/// for unknown numbers.
+/// Converts a durability's numeric code, as used in the gRPC API and in stored policies, into a `Durability`.
+/// Returns `None` for 0 (unspecified) and for unknown codes.
 #[must_use]
 pub fn durability_from_number(number: u64) -> Option<Durability> {
     match number {

@@ -12,8 +12,8 @@ use super::{
     Coordinator, Deadline, Receipt, ReceiptWait, ResolvedWriteOptions, WriteOptions, check_namespace,
 };
 
-/// The maximum number of records examined for one page of policies. The global partition also contains
-/// principals, which count toward this limit.
+/// The maximum number of records that are scanned to build one page of policies. Principal records are stored
+/// in the same partition, so they count toward this limit.
 const RECORDS_EXAMINED_MAX: usize = 4_096;
 
 /// The number of records read from the engine at a time.
@@ -68,8 +68,9 @@ impl Coordinator {
         self.load_policy(namespace).await
     }
 
-    /// Permanently revokes all sessions in a namespace. Returns only once newly created sessions are no
-    /// longer affected.
+    /// Permanently revokes all sessions in a namespace that were created before a cutoff time. The cutoff is
+    /// slightly in the future to allow for clock skew. Returns only after it has passed, so that sessions
+    /// created after the response are valid.
     ///
     /// # Errors
     /// The write failed.

@@ -11,8 +11,8 @@ use sojourn_storage::engine::{Committed, Engine, Record};
 use super::staleness::Freshness;
 use super::{Attempt, AttemptError, Receipt, Wait};
 
-/// The state of a request between its attempts. The default value, used for a first attempt, does not
-/// allocate.
+/// The results of the waits that a request has completed, which its later attempts use. The default value,
+/// used for a first attempt, does not allocate.
 #[derive(Default)]
 pub struct Progress {
     /// Whether the request has an in-flight slot and a deadline.
@@ -23,15 +23,16 @@ pub struct Progress {
     pub(super) quorum_read: WaitResult,
     pub(super) lookup: WaitResult,
     pub(super) record_completion: WaitResult,
-    /// The error of a denial whose side effect has been written. Later attempts return it, even if that write
-    /// changed the session's state.
+    /// The error to return after the request has recorded an eviction or the use of a replaced session ID.
+    /// Later attempts return this error, even if that write changed the session's state.
     pub(super) denial: Option<Failure>,
-    /// The principal's global logouts that were known when the login was added to the session list.
+    /// The result of adding a login to its principal's session list: the global logouts that preceded the
+    /// login, and so do not revoke it.
     pub(super) login: WaitResult<VersionVector>,
     pub(super) listing_renewal: WaitResult,
     pub(super) listing_removal: WaitResult,
     pub(super) commit: WaitResult<Committed>,
-    /// The log block that must be synced before the response.
+    /// The number of the replication log block that must be synced to disk before the response is sent.
     pub(super) unsynced_block: Option<u64>,
     pub(super) sync: WaitResult,
     pub(super) confirmations: WaitResult,
@@ -39,7 +40,8 @@ pub struct Progress {
 }
 
 impl Progress {
-    /// Returns `Wait::Admission` unless the request has already been admitted.
+    /// Succeeds if the request already has an in-flight slot and a deadline. Otherwise, makes the request
+    /// wait for them with `WaitReason::Admission`.
     pub(super) fn require_admission(&self) -> Attempt<()> {
         if self.is_admitted { Ok(()) } else { Err(AttemptError::Wait(Wait::Admission)) }
     }
@@ -63,7 +65,8 @@ impl<T> WaitResult<T> {
         self.0 = Some(result);
     }
 
-    /// Returns the stored result, or the wait that produces it if there is no result yet.
+    /// Returns the stored result. If the wait has not run yet, returns `MustWait` with the value that `wait`
+    /// builds.
     pub(super) fn get_or_wait(&self, wait: impl FnOnce() -> Wait) -> Attempt<&T> {
         match &self.0 {
             Some(Ok(value)) => Ok(value),
@@ -86,19 +89,20 @@ impl LoadedRecords {
         self.0.push((key, read));
     }
 
-    /// Drops all copies. Called after a wait that may have brought in newer writes.
+    /// Drops the request's copies of all records. Called after a wait during which newer writes may have
+    /// arrived.
     pub(super) fn clear(&mut self) {
         self.0.clear();
     }
 
-    /// Returns a session's record and version vector from the engine's cache or from this request's copy, or
-    /// else a wait to load it.
+    /// Returns a session's record and version vector from the engine's cache or from this request's copy. If
+    /// neither has the record, returns `MustWait`, so that it is loaded from disk.
     pub(super) fn record(&self, engine: &Engine, key: Key) -> Attempt<Option<Record>> {
         engine.try_read(key).map_or_else(|| self.saved_record(key, Wait::Record), Ok)
     }
 
-    /// Returns a session's encoded state from the engine's cache or from this request's copy, or else a wait
-    /// to load it.
+    /// Returns a session's encoded state from the engine's cache or from this request's copy. If neither has
+    /// the state, returns `MustWait`, so that it is loaded from disk.
     pub(super) fn state(&self, engine: &Engine, key: Key) -> Attempt<Option<Bytes>> {
         engine.try_read_state(key).map_or_else(|| self.saved_state(key, Wait::Record), Ok)
     }
@@ -107,8 +111,8 @@ impl LoadedRecords {
         Ok(self.saved_record(key, make_wait)?.map(|record| record.state))
     }
 
-    /// Returns this request's copy of a record, or the wait from `make_wait` if the record has not been
-    /// loaded.
+    /// Returns this request's copy of a record. If the record has not been loaded, returns `MustWait` with
+    /// the value that `make_wait` builds.
     fn saved_record(&self, key: Key, make_wait: fn(Key) -> Wait) -> Attempt<Option<Record>> {
         match self.0.iter().find(|(loaded, _)| *loaded == key) {
             Some((_, read)) => Ok(read.clone()?),

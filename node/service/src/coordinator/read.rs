@@ -22,9 +22,11 @@ pub struct ReadResult {
     pub session: LiveSession,
     /// A token for all the writes that this response reflects.
     pub causal_token: Bytes,
-    /// Whether the presented ID has been replaced and is accepted only during its grace period.
+    /// Whether a rotation has replaced the session ID that the client presented. Such an ID is accepted only
+    /// during its grace period.
     pub id_replaced: bool,
-    /// This node's revocation lag for each region, if the request asked for it.
+    /// How far this node may be behind on each region's revocations. Empty unless the request limited this
+    /// lag or asked for it.
     pub staleness: Vec<RegionStaleness>,
     /// When the session's validity was checked, in milliseconds since the Unix epoch.
     pub answered_at_ms: u64,
@@ -56,9 +58,10 @@ impl Coordinator {
         read
     }
 
-    /// Touches the session before the read, so that the response has the new deadline. The weakest
-    /// consistency and durability suffice: a lost touch only shortens a session, and a read must not fail
-    /// because other replicas are slow to confirm it.
+    /// Extends the session's idle deadline before a read, so that the response has the new deadline.
+    ///
+    /// The write uses the weakest consistency and durability. Losing it only makes the session expire
+    /// earlier, and a read must not fail because other replicas are slow to confirm a write.
     fn touch_before_read<'a>(
         &self,
         context: RequestContext<'a>,
@@ -128,7 +131,8 @@ impl Coordinator {
         Ok(encode_read(live.select_attributes(&options.attributes), &causal_token)?)
     }
 
-    /// Adds to a not-found or revoked error the time until which the session ID cannot be reused.
+    /// If `error` is a not-found or revoked error, adds the time until which the session's record is
+    /// retained. The session ID cannot be reused before that time.
     fn with_id_retention(&self, error: AttemptError, state: &Bytes) -> AttemptError {
         match (error, SessionView::open(state, &self.decode_limits)) {
             (AttemptError::Failed(failure), Ok(view))

@@ -32,11 +32,11 @@ pub struct Receipt {
 pub struct ReceiptQuery {
     /// The [`Receipt::token`] of the revocation.
     pub token: Bytes,
-    /// The regions to wait for.
+    /// The regions that must apply the revocation before the response is sent.
     pub wait: ReceiptWait,
 }
 
-/// The names of the regions that a receipt waits for.
+/// The names of the regions that must apply a revocation before the response is sent.
 pub struct AwaitedRegions(BTreeSet<String>);
 
 impl AwaitedRegions {
@@ -68,8 +68,8 @@ impl Coordinator {
         Ok(self.awaited_regions_unchecked(&wait, partition))
     }
 
-    /// Returns the regions to wait for, for a `wait` that [`Self::resolve_awaited_regions`] has already
-    /// validated. A region that has since left the cluster counts as complete.
+    /// Returns the regions to wait for, without validating `wait`. [`Self::resolve_awaited_regions`] must
+    /// have validated it earlier. A region that has left the cluster since then is not waited for.
     pub(super) fn awaited_regions_unchecked(
         &self,
         wait: &ReceiptWait,
@@ -114,8 +114,8 @@ impl Coordinator {
         Ok(receipt)
     }
 
-    /// Returns the receipt for a revocation that was written to a principal's record, such as a global
-    /// logout.
+    /// Reports which regions have applied a revocation that is stored in a principal's record, such as a
+    /// global logout. First waits for the regions in `wait`.
     ///
     /// # Errors
     /// The token does not belong to such a revocation, or `wait` names an unknown region.
@@ -131,8 +131,8 @@ impl Coordinator {
         Ok(self.wait_for_receipt(partition, &vector, &awaited, deadline).await)
     }
 
-    /// Waits until the awaited regions have the writes in `vector` or the deadline is near, and returns the
-    /// receipt.
+    /// Waits until the `awaited` regions have the writes in `vector` or the deadline is near, and reports
+    /// which regions have the writes.
     pub(super) async fn wait_for_receipt(
         &self,
         partition: Partition,
@@ -147,8 +147,8 @@ impl Coordinator {
         Receipt { regions, token: CausalToken::encode(partition, vector) }
     }
 
-    /// Returns whether the revocation was lost: this replica's version vector covers it, but the session is
-    /// still valid. That happens if the write was skipped because no node had it anymore.
+    /// Returns whether a revocation was lost: this replica's version vector covers the write, but the session
+    /// is still valid. This happens when replication skips a write that no node stores anymore.
     fn is_revocation_lost(
         &self,
         target: Target,

@@ -9,8 +9,8 @@ use super::validity::{AccessKind, check_id};
 use super::{Coordinator, Deadline, Denial, Operation, RequestContext, RevokeSession, Target, Wait};
 
 impl Coordinator {
-    /// Rejects an ID that the session never had or no longer has. The use of a replaced ID is recorded as a
-    /// replay.
+    /// Fails if the presented session ID never belonged to the session, or if a rotation has replaced it and
+    /// its grace period is over. The use of a replaced ID is recorded in the session.
     pub async fn check_id(
         &self,
         ids: &Register<Rotation>,
@@ -24,8 +24,8 @@ impl Coordinator {
         Err(denial.to_failure(now_ms))
     }
 
-    /// Counts a replay in the metrics, and records it in the session unless this node has recently recorded
-    /// one.
+    /// Records that a client used a session ID that a rotation has replaced. Always updates the metrics.
+    /// Writes to the session only if this node has not recently recorded such a use.
     pub(super) async fn record_replay(&self, target: Target) {
         self.counters.add_replay();
         if !self.router.serves_partition(target.partition) || !self.should_record_replay(target).await {

@@ -30,8 +30,8 @@ pub trait Replicas: Send + Sync + 'static {
     /// Returns which regions are known to have all the writes in `vector`.
     fn coverage(&self, partition: Partition, vector: &VersionVector) -> Coverage;
 
-    /// Waits until the per-region coverage of `vector` satisfies `is_wanted` or `timeout` elapses, and
-    /// returns that coverage.
+    /// Waits until `is_wanted` accepts the report of which regions have the writes in `vector`, or until
+    /// `timeout` elapses. Returns the latest report.
     async fn wait_coverage(
         &self,
         partition: Partition,

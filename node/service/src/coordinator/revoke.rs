@@ -33,7 +33,8 @@ pub struct RevokeResult {
     pub revoked_at_ms: u64,
     /// The reason for the revocation. If the session was revoked several times, this is the first reason.
     pub reason: String,
-    /// A token for the revocation, which a later request can pass to any node.
+    /// A causal token that covers the revocation. A later request that passes it to any node sees the
+    /// revocation.
     pub causal_token: Bytes,
     /// The regions that have applied the revocation so far.
     pub receipt: Receipt,

@@ -13,20 +13,21 @@ use super::{
     Attempt, Coordinator, Progress, RequestContext, SessionChanges, Target, Wait, WriteOptions, WriteResult,
 };
 
-/// The default grace period for the old ID after a rotation without a login, in milliseconds.
+/// The default time for which the old session ID stays valid after a rotation, in milliseconds. Not used if
+/// the rotation includes a login.
 const GRACE_MS_DEFAULT: u64 = 30_000;
 
 /// A request to replace a session's ID while keeping its content.
 #[derive(Clone)]
 pub struct RotateSession {
-    /// The hash of the new session ID's secret.
+    /// The hash of the secret that the rotation appends to form the new session ID.
     pub new_id: SecretHash,
     /// How long the old ID stays valid, in milliseconds. `None` means 30 seconds, or no grace period if the
     /// changes include a login.
     pub grace_ms: Option<u64>,
     /// Changes to apply in the same write as the rotation.
     pub changes: SessionChanges,
-    /// Whether to also extend the session's idle deadline.
+    /// Whether the rotation extends the session's idle deadline.
     pub touch: bool,
     /// Whether the response includes the session.
     pub return_session: bool,
@@ -87,8 +88,9 @@ impl Coordinator {
     }
 }
 
-/// Returns the grace period to use. A login allows none, because the pre-login ID must not give access to the
-/// logged-in session.
+/// Validates the requested grace period for the old session ID, or returns the default, in milliseconds. A
+/// rotation at login allows no grace period, because the pre-login ID must not give access to the logged-in
+/// session.
 fn resolve_grace_ms(requested_ms: Option<u64>, is_login: bool) -> Result<u64, Failure> {
     match requested_ms {
         None if is_login => Ok(0),

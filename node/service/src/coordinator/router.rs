@@ -55,8 +55,8 @@ impl Router {
         &self.region
     }
 
-    /// Returns whether this node serves `partition`, or else which nodes do. A future replica during
-    /// rebalancing does not count, because it may lack acknowledged writes.
+    /// Returns whether this node serves `partition`, and if not, which nodes do. A node that is still
+    /// receiving the partition during rebalancing does not count, because it may lack acknowledged writes.
     #[must_use]
     pub fn locate_partition(&self, partition: Partition) -> PartitionLocation {
         if self.serves_partition(partition) {
@@ -104,7 +104,7 @@ impl Router {
             .clone()
     }
 
-    /// Returns whether this node serves at least one session partition.
+    /// Returns whether this node serves at least one partition other than the global partition.
     #[must_use]
     pub fn serves_any_partition(&self) -> bool {
         let membership = self.membership.borrow();

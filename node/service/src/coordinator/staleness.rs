@@ -10,32 +10,36 @@ use super::{Coordinator, ReadOptions, Target};
 /// For each region, the monotonic time up to which this node has that region's writes. `None` means unknown.
 type FreshnessByRegion = BTreeMap<String, Option<Duration>>;
 
-/// This node's revocation lag for one region.
+/// How far this node may be behind on one region's revocations.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RegionStaleness {
     /// The name of the region.
     pub region: String,
-    /// The lag in milliseconds, or `None` if it is unknown.
+    /// The time by which this node may be behind on the region's revocations, in milliseconds, or `None` if
+    /// it is unknown.
     pub staleness_ms: Option<u64>,
 }
 
-/// A snapshot of how up to date this node was before a read. The read is at least that fresh.
+/// A snapshot, taken before a read, of how up to date this node is with each region's writes.
 pub(super) struct Freshness {
     session_partition: FreshnessByRegion,
-    /// The freshness of the global partition, which stores global logouts.
+    /// How up to date this node is in the global partition. It affects the revocation lag because global
+    /// logouts are stored there.
     global_partition: FreshnessByRegion,
     staleness_ms_max: Option<u64>,
 }
 
 impl ReadOptions {
-    /// Returns whether the read limits the revocation lag or asks for it in the response.
+    /// Returns whether the read needs to know how far this node is behind on revocations, either to enforce a
+    /// limit or to report it.
     pub(super) fn needs_staleness(&self) -> bool {
         self.revocations_staleness_ms_max.is_some() || self.report_revocations_staleness
     }
 }
 
 impl Coordinator {
-    /// Captures how up to date this node is. Must be called before the session and its principal are read.
+    /// Takes a snapshot of how up to date this node is with each region. Must be called before the session
+    /// and its principal are read, so that the snapshot does not overstate their freshness.
     pub(super) fn capture_freshness(&self, options: &ReadOptions, target: Target) -> Freshness {
         Freshness {
             session_partition: self.replicas.fresh_as_of(target.partition),
@@ -44,7 +48,7 @@ impl Coordinator {
         }
     }
 
-    /// Returns the revocation lag for each region, measured from the snapshot until now.
+    /// Returns how far the snapshot in `freshness` is now behind on each region's revocations.
     ///
     /// # Errors
     /// The request sets a limit, and some region's lag exceeds it or is unknown.

@@ -6,7 +6,8 @@ use sojourn_base::status::{Failure, Reason};
 use super::{Attempt, CausalToken, Coordinator, Deadline, Progress, Target, Wait};
 
 impl Coordinator {
-    /// Returns `Wait::CausalToken` until the request has waited for its token. An empty token needs no wait.
+    /// Succeeds once the request has waited for the writes that `token` covers, or immediately if `token` is
+    /// empty. Until then, returns `WaitReason::CausalTokenWrites`.
     pub(super) fn require_causal_token(token: &Bytes, target: Target, progress: &Progress) -> Attempt<()> {
         if !token.is_empty() {
             progress.causal_token_wait.get_or_wait(|| Wait::CausalToken(target, token.clone()))?;

@@ -24,7 +24,8 @@ pub struct SessionChanges {
 /// A request to change a session's content.
 #[derive(Clone)]
 pub struct UpdateSession {
-    /// Always a `Command::Update`. It is stored as an engine command so that attempts do not have to copy it.
+    /// The requested changes, always as a `Command::Update`. Storing the engine's command type lets each
+    /// attempt borrow it instead of copying it.
     command: Command,
     /// The device name, if the changes include a login. Empty if unknown.
     pub device: String,
@@ -55,8 +56,8 @@ impl UpdateSession {
 pub struct TouchSession {
     /// A new idle timeout in milliseconds, or `None` to keep the current one.
     pub idle_timeout_ms: Option<u64>,
-    /// Whether to keep the idle deadline accurate to the second. By default, a touch that would barely move
-    /// the deadline is not written.
+    /// Whether to keep the idle deadline accurate to the second. If `false`, the write is skipped when it
+    /// would move the deadline only slightly.
     pub exact_deadline: bool,
     /// The write's consistency level, durability, idempotency key and causal token.
     pub options: WriteOptions,

@@ -14,11 +14,11 @@ use super::{Attempt, AttemptError, Coordinator, LiveRecord, Progress, Target, Wa
 /// The kind of access for which a session's validity is checked.
 #[derive(Clone, Copy)]
 pub(super) enum AccessKind {
-    /// A read that presents this ID.
+    /// A read, with the hash of the session ID that the client presented.
     Read(SecretHash),
-    /// A write that presents this ID.
+    /// A write, with the hash of the session ID that the client presented.
     Write(SecretHash),
-    /// An inspection by key, which presents no ID.
+    /// An access by session key, for which there is no session ID to check.
     Inspect,
 }
 
@@ -27,9 +27,10 @@ pub(super) type Validity<'r> = Result<ValidSession<'r>, Denial>;
 
 /// The details that a validity check collects about a valid session.
 pub(super) struct ValidSession<'r> {
-    /// The session's login, which the check has moved out of the view.
+    /// The session's login. The validity check takes it out of the `SessionView`, so it is available only
+    /// here.
     pub(super) auth: Option<AuthView<'r>>,
-    /// Whether the presented ID has been replaced but is still within its grace period.
+    /// Whether a rotation has replaced the presented session ID, and the ID is still within its grace period.
     id_replaced: bool,
     /// When the policy's timeouts expire the session, in milliseconds since the Unix epoch.
     pub(super) policy_expires_at_ms: Option<u64>,
@@ -59,8 +60,7 @@ impl<'r> ValidSession<'r> {
 pub enum Denial {
     /// This replica has only part of the session's record.
     Partial,
-    /// The session has expired, by its own timeouts or by shorter ones that its policy applies to existing
-    /// sessions.
+    /// The session has expired, either by its own timeouts or by shorter timeouts in its namespace's policy.
     Expired,
     /// The session was revoked, and its record is a tombstone.
     Revoked(Option<Revocation>),
@@ -75,13 +75,14 @@ pub enum Denial {
     NamespaceRevoked,
     /// The session was revoked through its principal's record, for example by a global logout.
     RevokedByPrincipal(SessionEndCause),
-    /// The session is over its principal's session limit. The eviction must be written before the client is
-    /// informed, or the session would become valid again when a newer session ends.
+    /// The session exceeds its principal's session limit. The eviction must be written before the client
+    /// receives the error, or the session would become valid again when a newer session ends.
     Evicted(Box<Eviction>),
 }
 
 impl Coordinator {
-    /// Decides whether a session is valid. Changes nothing, and waits only for its principal's records.
+    /// Decides whether a session is valid, without changing it. Returns `MustWait` only if the records of the
+    /// session's principal must be loaded.
     #[inline(always)]
     pub(super) fn check_validity<'r>(
         &self,
@@ -120,7 +121,8 @@ impl Coordinator {
     /// Returns why the session in `state` is invalid, or `None` if it is valid. Does not check a session ID.
     ///
     /// # Errors
-    /// The session's policy or principal must be loaded or cannot be read, or an eviction must be written.
+    /// Returns `MustWait` if the session's policy or principal must be loaded, or if an eviction must be
+    /// written. Fails if a record cannot be read.
     pub fn try_find_denial(
         &self,
         key: Key,
@@ -152,8 +154,8 @@ impl Coordinator {
         }
     }
 
-    /// Returns why the session in `state` is invalid, or `None` if it is valid. Performs the waits that
-    /// [`Self::try_find_denial`] returns.
+    /// Returns why the session in `state` is invalid, or `None` if it is valid. Unlike
+    /// [`Self::try_find_denial_reason`], waits for records to load and for evictions to be written.
     pub async fn find_denial(&self, key: Key, state: &Bytes, now_ms: u64) -> Result<Option<Denial>, Failure> {
         self.drive_with_default_deadline(|progress| self.try_find_denial(key, state, now_ms, progress)).await
     }
@@ -167,8 +169,9 @@ impl Coordinator {
     }
 }
 
-/// Runs the checks of [`Coordinator::check_validity`] that need no principal. Callers that have already
-/// loaded the principal check it themselves.
+/// Checks a session's record against the presented ID and the namespace's policy. Unlike
+/// [`Coordinator::check_validity`], ignores the principal's logouts and session limit, which the caller must
+/// check.
 #[inline(always)]
 pub(super) fn check_record<'r>(
     view: &mut SessionView<'r>,
@@ -226,7 +229,8 @@ impl Denial {
         Self::ReplacedId { rotated_at_ms: ids.current().map_or(0, |rotation| rotation.stamp().wall_ms()) }
     }
 
-    /// Returns the client error for this denial. `now_ms` is reported as the time of the response.
+    /// Returns the error to send to the client. Some errors include `now_ms` as their `answered_at_ms`
+    /// metadata.
     pub fn to_failure(&self, now_ms: u64) -> Failure {
         let revoked = |message| Failure::new(Reason::SessionRevoked, message);
         match self {

@@ -24,17 +24,17 @@ use super::{
 pub struct WriteResult {
     /// The session after the write, if the request asked for it.
     pub session: Option<LiveSession>,
-    /// A token for the write, which a later request can pass to any node.
+    /// A causal token that covers the write. A later request that passes it to any node sees the write.
     pub causal_token: Bytes,
-    /// When the session expires unless it is touched again, in milliseconds since the Unix epoch. 0 if
-    /// unknown, for example because a retry found the session gone.
+    /// When the session expires unless it is used again, in milliseconds since the Unix epoch. 0 if unknown,
+    /// for example because the session no longer existed when the write was retried.
     pub expires_at_ms: u64,
-    /// The time from the session's last touch until `expires_at_ms`, in milliseconds.
+    /// The time from when the session was last marked as in use until `expires_at_ms`, in milliseconds.
     pub expires_after_ms: u64,
 }
 
-/// A write that has passed its checks. Later attempts reuse the plan, because the write itself changes the
-/// state that was checked.
+/// A write that has passed its validity checks. The request's later attempts reuse the plan instead of
+/// checking again, because the write itself changes the state that was checked.
 pub(super) struct WritePlan<'a> {
     pub(super) target: Target,
     pub(super) command: Cow<'a, Command>,
@@ -44,12 +44,12 @@ pub(super) struct WritePlan<'a> {
     pub(super) prior_state: PriorState,
 }
 
-/// The session's state before a write, as needed to update principals' session lists on a login or
-/// revocation.
+/// The session's principal and absolute deadline before a write. A login or revocation needs them to update
+/// the principals' session lists.
 #[derive(Default)]
 pub(super) struct PriorState {
-    /// The principal that was logged in. Always `None` on the fast path, which avoids the copy because only
-    /// admitted requests change a login.
+    /// The principal that was logged in before the write. Always `None` on the fast path: it never changes a
+    /// login, so it skips copying the name.
     pub(super) principal: Option<String>,
     /// The session's absolute deadline, in milliseconds since the Unix epoch.
     pub(super) absolute_deadline_ms: u64,
@@ -67,7 +67,7 @@ pub(super) fn get_or_create_plan<'p, 'a>(
 }
 
 impl Coordinator {
-    /// Checks that a session is valid for a write, and returns its prior state.
+    /// Checks that a session is valid for a write, and returns its current principal and absolute deadline.
     pub(super) fn check_writable(
         &self,
         target: Target,
@@ -205,8 +205,8 @@ impl Coordinator {
     }
 }
 
-/// Returns the principal that a command logs in. The name is empty for a logout, and `None` if the command
-/// does not change the login.
+/// Returns the name of the principal that a command logs in. Returns an empty name for a logout, and `None`
+/// if the command does not change the login.
 pub(super) fn login_principal(command: &Command) -> Option<&str> {
     let changes = match command {
         Command::Create(create) => &create.changes,
@@ -226,8 +226,8 @@ fn changes_mut(command: &mut Command) -> Option<&mut Changes> {
     }
 }
 
-/// Replaces a retryable error from reading a session back after a write, so that the client does not write
-/// twice.
+/// Converts an error that occurred while reading a session after a write. A retryable error becomes a
+/// timeout, because a client that retried would apply the write twice.
 fn read_back_error(failure: Failure) -> Failure {
     if failure.reason().retry_after_ms() == 0 {
         return failure;

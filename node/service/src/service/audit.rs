@@ -10,7 +10,8 @@ use super::{Permit, Request, Response, Service};
 use crate::audit::Entry;
 use crate::coordinator::Deadline;
 
-/// Returns whether a request goes into the audit log. An update does so only if it is a login or a logout.
+/// Returns whether a request is written to the audit log. Creations, rotations and revocations always are. An
+/// update is audited only if it is a login or a logout.
 pub(super) fn is_audited(request: &Request) -> bool {
     match request.method() {
         Method::Create | Method::Rotate | Method::Revoke => true,
@@ -20,8 +21,8 @@ pub(super) fn is_audited(request: &Request) -> bool {
 }
 
 impl Service {
-    /// Runs a request that is not about a single session, with an in-flight slot and a deadline. The request
-    /// is audited if its method requires that.
+    /// Runs a request that does not address a single session, such as a policy change or a global logout. The
+    /// request gets an in-flight slot and a deadline, and is audited if its method requires it.
     pub async fn execute<T, Work: Future<Output = Result<T, Failure>>>(
         &self,
         permit: &Permit<'_>,
@@ -32,8 +33,8 @@ impl Service {
         Self::run_audited(permit, self.coordinator.run_admitted(timeout, work)).await
     }
 
-    /// Opens a change feed or an export, with auditing. Streams have their own limits, so they get no
-    /// in-flight slot and no deadline.
+    /// Runs `open`, which starts a change feed or export stream, and audits the outcome if the method
+    /// requires it. Streams have their own limits, so they get no in-flight slot and no deadline.
     pub async fn open_stream<T>(
         &self,
         permit: &Permit<'_>,
@@ -46,7 +47,7 @@ impl Service {
         Self::run_audited(permit, opened).await
     }
 
-    /// Runs a request and records its outcome in the audit log.
+    /// Runs a request, and records its outcome in the audit log if its method is audited.
     pub async fn run_audited<T>(
         permit: &Permit<'_>,
         work: impl Future<Output = Result<T, Failure>>,
@@ -57,8 +58,9 @@ impl Service {
         result
     }
 
-    /// Starts the audit entry for a single-session request, if it needs one. The entry names the operation
-    /// rather than the permit's method, so a token refresh is logged as a rotation.
+    /// Starts the audit entry for a single-session request, if the request is audited. The entry names the
+    /// session operation, not the gRPC method in `permit`. For example, a token refresh is logged as
+    /// `Rotate`.
     pub(super) fn begin_audit(permit: &Permit<'_>, request: &Request) -> Result<Option<Entry>, Failure> {
         if !is_audited(request) {
             return Ok(None);

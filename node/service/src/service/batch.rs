@@ -12,7 +12,7 @@ use crate::access::Role;
 use crate::coordinator::{AttemptError, Deadline, Operation, ReadOptions, ReadResult, check_namespace};
 
 /// The maximum number of concurrent reads in one batch. It is high enough to run a whole batch concurrently,
-/// so that unknown IDs share their lookups.
+/// so that the queries to other replicas for unknown session IDs can share messages.
 const CONCURRENT_READS_MAX: usize = 256;
 
 /// A request to read several sessions with the same options.
@@ -21,7 +21,8 @@ pub struct BatchRead {
     pub origin: RequestSource,
     /// The IDs of the sessions to read.
     pub session_ids: Vec<String>,
-    /// The read options, or the error from decoding them, with which each read then fails.
+    /// The options for every read, or the error from decoding them. In the latter case, each read fails with
+    /// that error.
     pub options: Result<ReadOptions, Failure>,
 }
 
@@ -53,7 +54,8 @@ impl Service {
         results
     }
 
-    /// Reads a session as part of a request that [`Self::execute`] has admitted.
+    /// Reads a session within a request that already has an in-flight slot and a deadline from
+    /// [`Self::execute_request`].
     pub async fn read_admitted(
         &self,
         permit: &Permit<'_>,
@@ -114,8 +116,9 @@ impl Service {
     }
 }
 
-/// Turns a not-found error into a retryable one if some regions could not be queried. A batch has only one
-/// causal token, which cannot prove that the batch's other sessions have expired.
+/// Turns a not-found error into a retryable error if some regions could not be queried. A single read can
+/// rule out replication lag with its causal token, but a batch's one token does not cover all of its
+/// sessions.
 fn mark_not_found_uncertain(failure: Failure) -> Failure {
     match failure
         .metadata_value(UNREACHABLE_REGIONS_KEY)

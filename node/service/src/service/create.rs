@@ -6,8 +6,9 @@ use sojourn_model::session::ReplicaId;
 use super::{RequestSource, Service, ids};
 use crate::coordinator::{CreateSession, PartitionLocation, Target, check_namespace};
 
-/// The maximum number of IDs to generate before forwarding the request instead. The limit is needed because
-/// this node may lose its last partition during the search.
+/// The maximum number of session IDs to generate in search of one that maps to a local partition. After that,
+/// the request is forwarded. Without a limit, the search would never end if this node lost its last
+/// partition.
 const ID_ATTEMPTS_MAX: usize = 100_000;
 
 /// The node on which a new session is created.
@@ -19,8 +20,8 @@ pub(super) enum CreateRoute {
 }
 
 impl Service {
-    /// Validates an adopted ID or generates a new one, and decides which node creates the session. Sets
-    /// `create.is_new_id` accordingly.
+    /// Decides which node creates a session. Validates `adopted_id`, a session ID that the client supplied,
+    /// or generates an ID if it is empty. Sets `create.is_new_id` if the ID is generated.
     pub(super) async fn route_create(
         &self,
         namespace: &str,

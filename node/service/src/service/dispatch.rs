@@ -11,8 +11,9 @@ use crate::coordinator::{
 };
 
 impl Service {
-    /// Continues a request after its first attempt. The routing future is boxed, so that requests that only
-    /// wait locally have a small future.
+    /// Continues a request after its first attempt, either by waiting on this node or by routing it. The
+    /// large routing future is boxed, so that it does not increase the size of requests that only wait
+    /// locally.
     pub(super) async fn dispatch(
         &self,
         namespace: &str,
@@ -93,8 +94,8 @@ impl Service {
         }
     }
 
-    /// Runs an operation with the session key from each ID secret in turn, until one of them finds the
-    /// session.
+    /// Runs an operation on each session key that `id` may map to, until one attempt finds the session. There
+    /// is more than one key after the secret that hashes session IDs has been rotated.
     async fn run_with_each_id_secret(
         &self,
         namespace: &str,
@@ -153,8 +154,8 @@ impl Service {
         response
     }
 
-    /// Runs an operation that issues a new session ID. The client receives the ID whenever the write was
-    /// applied, even with an error.
+    /// Runs a create or rotate operation, and adds the new `session_id` to the response. If the operation
+    /// fails after its write was applied, the error contains the ID instead.
     async fn run_issuing_id(
         &self,
         context: RequestContext<'_>,

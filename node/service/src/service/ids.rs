@@ -14,21 +14,21 @@ const ID_RANDOM_BYTES: usize = 32;
 /// The maximum length of a session ID in bytes, excluding the secret that a rotation appends.
 const ID_BYTES_MAX: usize = 256;
 
-/// The minimum length of an adopted ID, in bytes. 22 base64 characters can encode 128 bits.
+/// The minimum length of a session ID that the client supplies (an adopted ID), in bytes. It takes 22 base64
+/// characters to encode 128 bits.
 const ADOPTED_ID_BYTES_MIN: usize = 22;
 
 /// The minimum length of a rotation's idempotency key, in bytes. The key must be unguessable, because anyone
 /// who has it and the old ID can obtain the new ID.
 const ROTATION_IDEMPOTENCY_KEY_BYTES_MIN: usize = 16;
 
-/// A session ID as presented by a client: `<first ID>`, or `<first ID>~<secret in base64url>` after a
-/// rotation.
+/// A session ID that a client presented, split into its parts. The format is `<original ID>`, or `<original
+/// ID>~<secret in base64url>` after a rotation.
 #[derive(Clone, Copy)]
 pub(super) struct PresentedId<'a> {
     /// The session's original ID, which locates its record.
     pub(super) first_id: &'a str,
-    /// The rotation secret, which is checked against the session's latest rotation. `None` for an original
-    /// ID.
+    /// The secret that a rotation appended to the ID, or `None` for a session's original ID.
     pub(super) rotation_secret: Option<[u8; SECRET_BYTES]>,
 }
 
@@ -63,8 +63,9 @@ pub(super) fn format_rotated_id(first: &str, secret: &[u8; SECRET_BYTES]) -> Str
     format!("{first}{SEPARATOR}{}", URL_SAFE_NO_PAD.encode(secret))
 }
 
-/// Returns the secret for a rotated ID. Without an idempotency key, the secret is random. With one, it is
-/// derived from that key and the presented ID, so that a retry gets the same ID although no node stores it.
+/// Returns the secret that a rotation appends to the session ID. Without an idempotency key, the secret is
+/// random. With an idempotency key, it is derived from that key and the presented ID, so that a retry gets
+/// the same new ID although no node stores it.
 pub(super) fn new_rotation_secret(
     key_secret: &[u8; 32],
     rng: &SharedRng,
@@ -84,7 +85,8 @@ pub(super) fn new_rotation_secret(
     }
 }
 
-/// Checks that adopted IDs are allowed, and that `id` has a valid format.
+/// Checks a session ID that the client supplied for a new session. Fails if `allowed` is `false` or the ID
+/// has an invalid format.
 pub(super) fn check_adopted_id(id: &str, allowed: bool) -> Result<(), Failure> {
     if !allowed {
         let message = "this node does not accept externally generated session IDs (api.adopted_ids_allowed); \

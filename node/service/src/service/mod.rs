@@ -1,10 +1,10 @@
 //! The request service, through which every front end accesses the cluster's sessions.
 //!
 //! It handles authorization, rate limits, in-flight limits, quotas, the audit log, request metrics, session
-//! IDs and forwarding. A front end decodes a request, obtains a [`Permit`], calls [`Service::attempt`], calls
-//! [`Service::resume`] if the request must wait, and encodes the response. Requests for Redis keys follow the
-//! same steps in [`keys`]. Protobuf is used only as the wire format between nodes, in `forward` and
-//! `keys::wire`.
+//! IDs and forwarding. A front end decodes a request, obtains a [`Permit`], calls
+//! [`Service::attempt_request`], calls [`Service::resume_request`] if the request must wait, and encodes the
+//! response. Requests for Redis keys follow the same steps in [`keys`]. Protobuf is used only as the wire
+//! format between nodes, in `forward` and `keys::wire`.
 
 mod audit;
 mod batch;
@@ -37,7 +37,7 @@ use self::target::IdSecrets;
 use crate::access::Access;
 use crate::coordinator::Coordinator;
 
-/// Serves the requests of all front ends.
+/// Serves the session requests of the gRPC and Redis front ends.
 pub struct Service {
     coordinator: Arc<Coordinator>,
     replication: Arc<Replication>,
@@ -80,7 +80,7 @@ impl Service {
         &self.id_cipher
     }
 
-    /// Returns this node's replica ID in the form that responses use.
+    /// Returns this node's replica ID as the `u32` that responses contain.
     pub fn replica_id(&self) -> u32 {
         self.coordinator.router.local_replica().0.into()
     }

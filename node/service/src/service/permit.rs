@@ -14,7 +14,7 @@ pub struct Permit<'a> {
     caller: Cow<'a, Caller>,
     method: &'static str,
     namespace: Cow<'a, str>,
-    /// The role that was checked, or `None` for a method that any client with a grant may call.
+    /// The role that was checked when the permit was created, or `None` if the method requires no role.
     role: Option<Role>,
 }
 
@@ -39,15 +39,15 @@ impl<'a> Permit<'a> {
         })
     }
 
-    /// Creates a permit for a request that needs no namespace or role. Only the rate limit is checked, so
-    /// this permit by itself authorizes no operation that needs a role.
+    /// Creates a permit for a request that needs no namespace or role. Only the rate limit is checked. The
+    /// permit does not authorize any operation that needs a role.
     pub fn without_role(caller: &'a Caller, method: &'static str) -> Result<Self, Failure> {
         caller.throttle()?;
         Ok(Self { caller: Cow::Borrowed(caller), method, namespace: Cow::Borrowed(""), role: None })
     }
 
-    /// Waits until the client loses the grant behind this permit, and returns the error with which to close
-    /// its stream.
+    /// Waits until the client loses the role that this permit was issued for, and returns the error with
+    /// which to close the client's stream. Never returns for a permit without a role.
     pub async fn wait_until_revoked(self) -> Failure {
         match self.role {
             Some(role) => self.caller.wait_until_denied(self.method, role, &self.namespace).await,
@@ -106,8 +106,8 @@ impl Service {
     }
 }
 
-/// Returns the role that a namespace-scoped gRPC method requires. In a constant, a method without such a role
-/// is a compile error.
+/// Returns the role that the gRPC method at `path` requires. Call it in a `const` context, so that a method
+/// that requires no role causes a compile error instead of a panic.
 #[allow(clippy::panic, reason = "only the compiler runs it")]
 pub const fn required_role(path: &str) -> Role {
     match role_of(path) {

@@ -20,15 +20,15 @@ pub enum RequestSource {
 pub struct Request {
     /// Whether the request came from a client or from another node.
     pub source: RequestSource,
-    /// The session ID that the client presents. In a create request, it is the ID to adopt, or empty to
-    /// generate one.
+    /// The session ID that the client presents. In a create request, it is the ID that the new session must
+    /// use, or empty to generate one.
     pub session_id: String,
     /// The operation to run, or why it could not be decoded.
     pub operation: Result<Operation, MalformedOperation>,
 }
 
-/// An operation that the front end could not decode. It is rate-limited, audited and counted like any other,
-/// and then fails.
+/// An operation that the front end could not decode. The request is rate-limited, audited and counted in the
+/// metrics like a valid request, and then fails.
 pub struct MalformedOperation {
     /// The method that was called.
     pub method: Method,
@@ -38,11 +38,13 @@ pub struct MalformedOperation {
     pub login_change: Option<bool>,
 }
 
-/// The result of a [`Request`]. `R` is the type into which the front end encodes a read.
+/// The result of a [`SessionRequest`]. `R` is the type into which the front end encodes the session that a
+/// read returns.
 pub struct Response<R = ReadResult> {
     /// The result of the operation.
     pub outcome: Outcome<R>,
-    /// The session key. In a forwarded response, it is all zeros unless the response includes the session.
+    /// The session key. If another node served the request, it is all zeros unless the response includes the
+    /// session.
     pub key: Key,
     /// The replica ID of the node that served the request.
     pub replica_id: u32,
@@ -51,7 +53,7 @@ pub struct Response<R = ReadResult> {
 }
 
 impl Request {
-    /// Creates a well-formed client request.
+    /// Creates a request that comes directly from a client, with a successfully decoded operation.
     pub fn new(session_id: String, operation: Operation) -> Self {
         Self { source: RequestSource::Client, session_id, operation: Ok(operation) }
     }

@@ -1,4 +1,4 @@
-//! The entry points for single-session requests: `attempt`, and `resume` after a wait.
+//! The entry points for single-session requests: `attempt_request`, and `resume_request` after a wait.
 
 use std::time::Duration;
 
@@ -16,16 +16,16 @@ use crate::coordinator::{
 
 /// What a request must wait for after its first attempt. The attempt has changed nothing.
 pub enum Wait {
-    /// The request needs the slow path: in-flight slots, the quota check, the audit log, or forwarding to
-    /// another node.
+    /// The request must take the slow path, which handles in-flight slots, quotas, the audit log, and
+    /// forwarding to another node.
     Dispatch,
-    /// This node stores the session, and the coordinator must perform this wait.
+    /// This node stores the session, but its coordinator must wait, for example for a disk read.
     Local(Target, coordinator::Wait),
 }
 
 impl Service {
-    /// Completes a request from memory, or returns what it must wait for. A pipeline message is a batch of
-    /// these attempts.
+    /// Tries to complete a request without waiting. If that is not possible, returns what the request must
+    /// wait for.
     ///
     /// For a read, `encode_read` receives the record, the causal token and the session key, so that a front
     /// end can encode them without a copy.
@@ -37,8 +37,8 @@ impl Service {
     ) -> Attempt<Response<R>, Wait> {
         let method = request.method();
         permit.require_role(method_path_and_role(method).1)?;
-        // Audited and malformed requests always take the slow path, because only `resume` writes audit
-        // entries.
+        // Audited and malformed requests always take the slow path, because only `resume_request` writes
+        // audit entries.
         let Some(operation) = request.operation.as_ref().ok().filter(|_| !is_audited(request)) else {
             return Err(AttemptError::Wait(Wait::Dispatch));
         };
@@ -66,7 +66,7 @@ impl Service {
     }
 
     /// Completes a request after its attempt returned `wait`. For a request that has not been attempted, pass
-    /// [`Wait::Dispatch`].
+    /// [`RequestWaitReason::SlowPath`].
     pub async fn resume(
         &self,
         permit: &Permit<'_>,
@@ -113,8 +113,8 @@ impl Service {
         })
     }
 
-    /// Decides how to admit a request, based on this node's readiness. A node that is not ready accepts only
-    /// retries of writes that it has applied.
+    /// Decides whether and how to accept a request, based on this node's readiness. A node that is not ready
+    /// accepts only retries of writes that it has already applied.
     pub(super) fn choose_admission(
         &self,
         origin: RequestSource,
@@ -160,7 +160,7 @@ impl Service {
 pub(super) enum AdmissionMode {
     /// The request takes one of the node's in-flight slots.
     WithSlot,
-    /// The request is a retry of an applied write. The node is not ready, but still reports that write's
-    /// outcome.
+    /// The node is not ready, but the request is a retry of a write that it has applied. The request runs
+    /// without an in-flight slot, and returns that write's outcome.
     RetryOnly,
 }

@@ -16,9 +16,9 @@ use crate::coordinator::{Target, check_namespace};
 /// The secrets with which [`Key::derive`] hashes session IDs.
 #[derive(Clone)]
 pub(super) struct IdSecrets {
-    /// The secret for new sessions.
+    /// The secret that hashes the IDs of new sessions.
     pub(super) current: [u8; 32],
-    /// The secrets that existing sessions may have been created with.
+    /// The other configured secrets, with which the IDs of existing sessions may have been hashed.
     pub(super) alternates: Vec<[u8; 32]>,
 }
 
@@ -38,8 +38,9 @@ impl IdSecrets {
 }
 
 impl Service {
-    /// Validates the namespace and the ID, and returns the session's target without reading the disk. If no
-    /// record is in memory, uses the current secret. [`Self::resolve_stored_target`] also checks the disk.
+    /// Validates the namespace and the session ID, and maps them to a session key and partition without
+    /// reading the disk. Uses the hash secret whose record is in memory, or else the current secret.
+    /// [`Self::resolve_stored_target`] checks the disk too.
     pub(super) fn resolve_target(&self, namespace: &str, id: &str) -> Result<Target, Failure> {
         check_namespace(namespace)?;
         let id = ids::parse(id)?;
@@ -52,8 +53,8 @@ impl Service {
         Ok(others.find(|other| self.is_in_memory(other)).unwrap_or(current))
     }
 
-    /// Returns the session's target for the fast path. Returns `None` if the ID is invalid, this node cannot
-    /// serve the session now, or a disk read is needed to find the right secret.
+    /// Maps a session ID to its key and partition for the fast path. Returns `None` if the ID is invalid, if
+    /// this node cannot serve the session now, or if only a disk read can tell which secret hashed the ID.
     pub(super) fn resolve_local_target(&self, namespace: &str, id: &str) -> Option<Target> {
         let target = self.resolve_target(namespace, id).ok()?;
         let is_secret_known = self.id_secrets.alternates.is_empty() || self.is_in_memory(&target);
@@ -62,8 +63,8 @@ impl Service {
         (is_secret_known && is_served).then_some(target)
     }
 
-    /// Returns the session's target, reading the disk if necessary to find the secret that the session was
-    /// created with.
+    /// Maps a session ID to its key and partition, reading the disk if necessary to find out which secret
+    /// hashed the ID.
     pub(super) async fn resolve_stored_target(&self, namespace: &str, id: &str) -> Result<Target, Failure> {
         let found = self.resolve_target(namespace, id)?;
         if self.id_secrets.alternates.is_empty() || self.is_in_memory(&found) {
@@ -80,14 +81,14 @@ impl Service {
         Ok(found)
     }
 
-    /// Returns the session's possible targets, one for each secret.
+    /// Returns every session key and partition that a session ID may map to, one for each hash secret.
     fn targets_for_all_secrets(&self, namespace: &str, id: &str) -> Result<Vec<Target>, Failure> {
         check_namespace(namespace)?;
         let id = ids::parse(id)?;
         Ok(self.id_secrets.iter().map(|secret| self.target_for_secret(secret, namespace, id)).collect())
     }
 
-    /// Returns the target of a new session, which uses the current secret.
+    /// Maps the ID of a new session to its key and partition, using the current hash secret.
     pub(super) fn new_session_target(&self, namespace: &str, first_id: &str) -> Target {
         self.target_for_secret(
             &self.id_secrets.current,
@@ -96,8 +97,8 @@ impl Service {
         )
     }
 
-    /// Returns the session's possible targets, most likely first. Returns only one if the record is in
-    /// memory.
+    /// Returns the session keys that a session ID may map to, one for each hash secret, with the most likely
+    /// first. If the session's record is in memory, returns only its key.
     pub(super) async fn candidate_targets(&self, namespace: &str, id: &str) -> Result<Vec<Target>, Failure> {
         let target = self.resolve_target(namespace, id)?;
         if self.id_secrets.alternates.is_empty() || self.is_in_memory(&target) {
@@ -106,8 +107,8 @@ impl Service {
         self.targets_with_stored_first(namespace, id).await
     }
 
-    /// Returns the possible targets of a session in the permit's namespace, one for each secret. A target
-    /// with a local record comes first.
+    /// Returns the session keys that a session ID may map to in the permit's namespace, one for each hash
+    /// secret. A key that has a record on this node comes first.
     pub async fn find_targets(&self, permit: &Permit<'_>, id: &str) -> Result<Vec<Target>, Failure> {
         self.targets_with_stored_first(permit.namespace(), id).await
     }

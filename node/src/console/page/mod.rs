@@ -28,8 +28,9 @@ const STATIC_FILES: [(&str, &str, &str); 10] = [
     ("explain.js", JS_CONTENT_TYPE, include_str!("explain.js")),
 ];
 
-/// The Content Security Policy. The page may load from and connect to this node only, and cannot be framed.
-/// Untrusted text that reaches the page by mistake therefore cannot run or send data elsewhere.
+/// The console's Content Security Policy. The page may load resources from this node only, may connect only
+/// to this node, and cannot be framed. Even if untrusted text is injected into the page, it cannot run as a
+/// script or send data elsewhere.
 const CSP_HEADER_VALUE: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; \
                       img-src 'self' data:; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 

@@ -21,10 +21,11 @@ pub struct ClockVerdict {
     pub state: ClockState,
     /// This node's wall clock minus the median of all clocks, in milliseconds.
     pub offset_ms: i64,
-    /// The expected value of [`Now::wall_minus_monotonic_ms`], which is used to detect clock jumps.
+    /// The expected value of [`Now::wall_minus_monotonic_ms`], in milliseconds. A deviation from it reveals
+    /// that the wall clock has jumped.
     ///
-    /// This is the value that would put the wall clock at the median of all clocks. Until a majority has
-    /// agreed, it is the value at startup. It is `None` in a single-node cluster.
+    /// This is the value that would put the wall clock at the median of all nodes' clocks. Until a majority
+    /// of clocks has agreed, it is the value at startup. It is `None` in a single-node cluster.
     pub expected_ms: Option<i64>,
 }
 
@@ -75,16 +76,18 @@ impl From<ClockError> for EngineError {
     }
 }
 
-/// The value of `ClockGuard::expected_ms` that represents `None`.
+/// The sentinel that stands for `None` in the atomic `ClockGuard::expected_wall_minus_monotonic_ms`.
 const NO_EXPECTED_MS: i64 = i64::MIN;
 
-/// The latest clock verdict, mirrored in atomics so that every request can check it without a lock.
+/// The result of the latest comparison with the peers' clocks, mirrored in atomics so that every request can
+/// check it without a lock.
 pub(super) struct ClockGuard {
     offset_max_ms: u64,
     is_out_of_sync: AtomicBool,
     is_waiting: AtomicBool,
     is_agreed: AtomicBool,
-    /// The expected difference between the wall clock and the monotonic clock, or `NO_EXPECTED_MS`.
+    /// The expected difference between the wall clock and the monotonic clock in milliseconds, or
+    /// `NO_EXPECTED_CLOCK_DIFFERENCE` if there is no expectation.
     expected_ms: AtomicI64,
     verdict: watch::Sender<ClockVerdict>,
 }
@@ -170,16 +173,16 @@ impl Engine {
         self.shared.clock_guard.set_verdict(verdict);
     }
 
-    /// Returns this node's clock minus its peers' clocks, in milliseconds.
+    /// Returns this node's wall clock minus the median of all nodes' clocks, in milliseconds.
     ///
-    /// The verdict's lock is released before this returns. That prevents a deadlock, because the task that
-    /// sets a verdict holds other locks that the caller may need next.
+    /// This method holds no lock after it returns. Borrowing the value from a subscription instead could
+    /// deadlock, because the task that updates it holds other locks that the caller may need next.
     #[must_use]
     pub fn clock_offset_ms(&self) -> i64 {
         self.shared.clock_guard.verdict.borrow().offset_ms
     }
 
-    /// Subscribes to the verdicts that are passed to `set_clock`.
+    /// Subscribes to the results of comparing this node's clock with its peers' clocks.
     #[must_use]
     pub fn clock_verdicts(&self) -> watch::Receiver<ClockVerdict> {
         self.shared.clock_guard.verdict.subscribe()

@@ -17,11 +17,12 @@ pub struct EngineConfig {
     /// The size limits for a session.
     #[serde(skip)]
     pub limits: SessionLimits,
-    /// The size limits for a record in the global partition.
+    /// The size limits for a record in the global partition, which stores policies and each principal's
+    /// logins and logouts.
     #[serde(skip)]
     pub global_limits: SessionLimits,
-    /// The memory limit for cached records, in bytes. Dirty records count toward it, but cannot be evicted
-    /// before their checkpoint.
+    /// The memory limit for cached records, in bytes. Changed records count toward the limit, but cannot be
+    /// evicted until a checkpoint has written them.
     ///
     /// The default is 0, which means 256 MiB for a standalone engine, while `sojournd` derives a limit from
     /// the machine's memory. In the `sojournd` configuration file, this setting is the memory budget of the
@@ -32,15 +33,16 @@ pub struct EngineConfig {
     pub dirty_bytes_max: usize,
     /// The interval between checkpoints, in milliseconds. The default is 5,000.
     ///
-    /// Under load, a checkpoint is postponed for up to twelve intervals. It runs earlier once the log has
-    /// grown by four times the size of the dirty records, or by half of `log_disk_bytes_max`.
+    /// Under load, a checkpoint is postponed for up to twelve intervals. The postponement ends once the log
+    /// has grown by four times the size of the changed records, or by half of `log_disk_bytes_max`.
     pub checkpoint_interval_ms: u64,
     /// The maximum time for which a `BUFFERED` write stays unsynced, in milliseconds. The default is 100.
     pub sync_interval_ms: u64,
-    /// The time after which an unfinished write counts as a disk failure, in milliseconds. The default is
-    /// 30,000.
+    /// How long a write to the log on disk may take before it counts as a disk failure, in milliseconds. The
+    /// default is 30,000.
     pub disk_timeout_ms: u64,
-    /// The size at which a log block is closed, in bytes. The default is 64 KiB.
+    /// The size at which a log block (a batch of log entries that are written together) is full, in bytes.
+    /// The default is 64 KiB.
     pub block_bytes_max: usize,
     /// The maximum total size of the log entries that are not yet written to disk, in bytes. Writes wait when
     /// it is exceeded. The default is 32 MiB.
@@ -48,47 +50,52 @@ pub struct EngineConfig {
     /// The memory limit for recent log blocks, which are cached for peers that lag slightly, in bytes. The
     /// default is 8 MiB.
     pub log_memory_bytes_max: usize,
-    /// The size limit for the log on disk, in bytes. Above it, the oldest blocks are deleted once a
-    /// checkpoint covers them. The default is 256 MiB.
+    /// The size limit for the log on disk, in bytes. Above the limit, the oldest log blocks are deleted once
+    /// a checkpoint has stored their writes. The default is 256 MiB.
     pub log_disk_bytes_max: u64,
-    /// The memory limit for the commit feed, in bytes. The default is 16 MiB.
+    /// The memory limit for the buffer of local writes that replication has not yet picked up for sending, in
+    /// bytes. The default is 16 MiB.
     pub feed_bytes_max: usize,
-    /// The memory limit for the final states of ended sessions, which the change feed reports, in bytes. The
-    /// default is 16 MiB.
+    /// The memory limit for caching the last states of revoked and expired sessions, in bytes. The change
+    /// feed reports these states. The default is 16 MiB.
     pub final_bytes_max: usize,
     /// The maximum number of idempotency keys that are remembered per partition.
     ///
-    /// The default is 896, which is half the capacity of a hash table with 2,048 buckets. With any more, the
-    /// table would grow as keys are inserted and removed.
+    /// The default is 896, which is half the capacity of a hash table with 2,048 buckets. With more keys,
+    /// repeated insertions and removals would make the table double its size.
     pub idempotency_items_max: usize,
     /// How long an idempotency key is remembered, in milliseconds. The default is 120,000.
     pub idempotency_window_ms: u64,
-    /// How far a remote timestamp may be ahead of the local wall clock, in milliseconds. The default is 500.
+    /// How far this node's wall clock may differ from its peers' clocks, and how far ahead of it a replicated
+    /// write's timestamp may be, in milliseconds. The default is 500.
     pub clock_offset_max_ms: u64,
     /// The memory limit for deferred writes (remote entries whose timestamps are too far in the future), in
     /// bytes. The default is 4 MiB.
     pub held_bytes_max: usize,
-    /// How long a record is kept after its absolute deadline, and its content after its idle deadline, in
-    /// milliseconds. `clock_offset_max_ms` is added to this margin. The default is 60,000.
+    /// The safety margin before expired data is deleted, in milliseconds. A record is kept this long after
+    /// its absolute deadline, and an idle session's content this long after its idle deadline.
+    /// `clock_offset_max_ms` is added to the margin. The default is 60,000.
     pub removal_margin_ms: u64,
-    /// The time in which the sweep checks every record once for expiry and idleness, in milliseconds. The
-    /// default is 600,000.
+    /// How long the background sweep takes to check every record once for expiry and idleness, in
+    /// milliseconds. The default is 600,000.
     pub sweep_interval_ms: u64,
-    /// The minimum stored size of a record that can have a delta on disk, in bytes. The default is 4 KiB.
+    /// The record size from which a checkpoint may write only the changed fields (a delta) instead of the
+    /// whole record, in bytes. The default is 4 KiB.
     ///
     /// It must not change for an existing data directory, because smaller records are read without checking
     /// for a delta.
     #[serde(skip)]
     pub base_bytes_min: usize,
-    /// The maximum size of a delta, as a percentage of its record's size. Above it, the record is written in
-    /// full. The default is 50.
+    /// The maximum size of a delta (a record's changed fields, stored separately), as a percentage of the
+    /// record's size. If the delta would be larger, the record is written in full. The default is 50.
     #[serde(skip)]
     pub delta_percent_max: usize,
     /// Whether to verify the fast paths, and panic on a mismatch. This is slow, and is meant for tests and
     /// simulations.
     ///
-    /// Each change made by a patch or on an excerpt is compared with the same change on the fully decoded
-    /// session. Each record written as a delta is compared with what a restart would read.
+    /// Each change that patches a record's bytes, or decodes only part of the record (an excerpt), is
+    /// compared with the same change on the fully decoded session. When a checkpoint writes only a record's
+    /// changed fields, the record is compared with what a restart would read.
     #[serde(skip)]
     pub verify_excerpts: bool,
 }
@@ -125,19 +132,21 @@ impl Default for EngineConfig {
 }
 
 impl EngineConfig {
-    /// Returns all session partitions, followed by the global partition.
+    /// Returns all session partitions, followed by the global partition, which stores policies and
+    /// principals.
     pub fn partitions(&self) -> impl Iterator<Item = Partition> + use<> {
         (0..=self.partition_count).map_while(|number| u16::try_from(number).ok().map(Partition))
     }
 
-    /// Returns the memory limit for cached records in bytes, with the default applied.
+    /// Returns the memory limit for cached records, in bytes. If the setting is 0, returns the default of 256
+    /// MiB.
     #[must_use]
     pub fn cache_bytes_max(&self) -> usize {
         if self.cache_bytes_max == 0 { 256 << 20 } else { self.cache_bytes_max }
     }
 
-    /// Returns the size limit for records that are waiting for a checkpoint in bytes, with the default
-    /// applied.
+    /// Returns the size limit for records that are waiting for a checkpoint, in bytes. If the setting is 0,
+    /// returns half of the cache limit, but at least 64 MiB.
     #[must_use]
     pub fn dirty_bytes_max(&self) -> usize {
         // With a small limit, large sessions would trigger back-to-back checkpoints that each cover only a

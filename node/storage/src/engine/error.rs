@@ -4,7 +4,8 @@ use sojourn_model::step::StepError;
 
 use crate::store::StoreError;
 
-/// The error of an engine operation. Nothing was changed, unless the variant says otherwise.
+/// An error from an engine operation. The operation changed nothing, unless the variant's description says
+/// otherwise.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum EngineError {
     /// The command was rejected, because it is invalid or does not apply to the session's current state.

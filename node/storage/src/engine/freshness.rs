@@ -7,6 +7,7 @@ use tokio::sync::watch;
 
 use super::Engine;
 
+/// The time until which this node is caught up well enough with its peers to serve requests.
 pub(super) struct FreshnessDeadline {
     /// The deadline on the monotonic clock, in microseconds. It is atomic so that every request can check it
     /// without a lock.
@@ -21,7 +22,8 @@ impl Default for FreshnessDeadline {
 }
 
 impl Engine {
-    /// Sets the monotonic clock time until which this node's state is fresh enough to serve.
+    /// Sets the time until which this node counts as caught up with its peers, and may serve requests.
+    /// `until` is a reading of the monotonic clock.
     pub fn set_current_until(&self, until: Duration) {
         let deadline = &self.shared.freshness_deadline;
         deadline
@@ -30,15 +32,14 @@ impl Engine {
         deadline.deadline_sender.send_replace(until);
     }
 
-    /// Returns whether this node's state is fresh enough to serve. This is false while the node is catching
-    /// up.
+    /// Returns whether this node is caught up well enough with its peers to serve requests.
     #[must_use]
     pub fn is_current(&self) -> bool {
         let micros = self.shared.freshness_deadline.deadline_micros.load(Ordering::Relaxed);
         micros == u64::MAX || self.shared.env.clock.monotonic() < Duration::from_micros(micros)
     }
 
-    /// Waits until [`Self::is_current`] returns `wanted`.
+    /// Waits until [`Self::is_caught_up`] returns `wanted`.
     pub async fn wait_current(&self, wanted: bool) {
         let mut changes = self.shared.freshness_deadline.deadline_sender.subscribe();
         loop {

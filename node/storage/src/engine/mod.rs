@@ -94,7 +94,7 @@ impl Drop for Engine {
 
 impl Engine {
     /// Returns an estimate of the number and size of a namespace's sessions on this node. After startup, the
-    /// estimate is incomplete until every partition has been swept once.
+    /// estimate is incomplete until the periodic sweep has scanned every partition once.
     #[must_use]
     pub fn namespace_usage(&self, namespace: &str) -> NamespaceUsage {
         self.shared.usage_tracker.lock().usage(namespace)
@@ -119,7 +119,8 @@ impl Engine {
         &self.shared.config
     }
 
-    /// Returns the filter that lets most requests skip reading records from the global partition.
+    /// Returns the in-memory summary of the global partition, which stores policies and global logouts. The
+    /// summary shows when a request can skip reading that partition's records.
     pub fn global_filter(&self) -> &partition::GlobalFilter {
         &self.shared.global_filter
     }

@@ -27,7 +27,7 @@ pub(super) struct UsageTracker {
 }
 
 impl UsageTracker {
-    /// Replaces a partition's estimates with the exact counts from a completed sweep.
+    /// Replaces a partition's usage estimates with the exact counts from a full scan of that partition.
     pub(super) fn record_sweep(&mut self, partition: Partition, counts: UsageByNamespace) {
         for (namespace, previous) in self.by_partition.remove(&partition).unwrap_or_default() {
             subtract_usage(&mut self.total, &namespace, previous);
@@ -40,15 +40,16 @@ impl UsageTracker {
         }
     }
 
-    /// Counts a session that this node has created, whose record has a size of `bytes`.
+    /// Adds a session that this node has created to the usage of `namespace`. `bytes` is the size of the
+    /// session's record.
     pub(super) fn record_created(&mut self, partition: Partition, namespace: &str, bytes: u64) {
         let session_usage = NamespaceUsage { sessions: 1, bytes };
         add_usage(self.by_partition.entry(partition).or_default(), namespace, session_usage);
         add_usage(&mut self.total, namespace, session_usage);
     }
 
-    /// Subtracts a session that this node has ended. Does nothing if the partition has no sessions counted
-    /// for `namespace`.
+    /// Subtracts a session that this node has revoked or deleted from the usage of `namespace`. Does nothing
+    /// if the partition has no sessions counted for that namespace.
     pub(super) fn record_ended(&mut self, partition: Partition, namespace: &str) {
         let Some(counts) = self.by_partition.get_mut(&partition) else { return };
         let Some(usage) = counts.get(namespace).filter(|usage| usage.sessions > 0) else { return };

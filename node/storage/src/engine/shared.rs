@@ -29,8 +29,8 @@ use crate::store::Store;
 /// A partition's state behind its mutex, with a notifier for the tasks that wait on the partition.
 pub(super) struct PartitionCell {
     pub(super) state: Mutex<PartitionState>,
-    /// Notified when the version vector advances, or when a released partition has been cleared and can be
-    /// stored again.
+    /// Notified when the partition's version vector advances. Also notified when the data of a partition that
+    /// moved to other nodes has been deleted, after which the partition accepts data again.
     pub(super) vector_advanced: Notify,
 }
 
@@ -45,13 +45,15 @@ pub(super) struct Shared {
     pub(super) global_filter: Arc<GlobalFilter>,
     pub(super) log: Log,
     pub(super) commits: Arc<CommitRing>,
-    /// The keys of records that have become partial. Replication fetches their full state from peers.
+    /// The keys of partial records: those for which this node has only some writes, and not the full state.
+    /// Replication fetches their full state from peers.
     pub(super) partial_keys: Arc<KeyQueue>,
-    /// The keys of sessions that appear to be idle. Replication checks their last use with the other
-    /// replicas.
+    /// The keys of sessions that have exceeded their idle timeout on this node. Replication asks the other
+    /// replicas whether they have seen a later use.
     pub(super) idle_keys: Arc<KeyQueue>,
     pub(super) ended_cache: EndedSessionCache,
-    /// The number of times that a version vector has advanced without a log entry.
+    /// The number of times that a partition's version vector has changed without a new log entry, for example
+    /// through a transfer from a peer.
     pub(super) unlogged_advance_count: AtomicU64,
     pub(super) deferred_writes: Mutex<DeferredWrites>,
     pub(super) deferred_write_added: Notify,
@@ -75,7 +77,8 @@ pub(super) struct Shared {
     pub(super) rollback_detector: RollbackDetector,
     pub(super) usage_tracker: Mutex<UsageTracker>,
     pub(super) checkpoint_requested: Notify,
-    /// Notified when a checkpoint writes a partition, syncs or fails, and at shutdown.
+    /// Notified when a checkpoint has written a partition, has synced the store or has failed. Also notified
+    /// at shutdown.
     pub(super) checkpoint_progress: Notify,
     /// Held during a checkpoint, and by any operation that must not run concurrently with a checkpoint.
     pub(super) checkpoint_lock: tokio::sync::Mutex<()>,

@@ -20,7 +20,7 @@ pub(super) struct Counters {
 pub struct EngineStats {
     /// The number of session records, whether in memory or only on disk.
     pub records: u64,
-    /// The number of records for which this node has only fragments, and not the full state.
+    /// The number of records for which this node has only some writes, and not the full state.
     pub partial_records: u64,
     /// The memory used by cached records, in bytes.
     pub cache_bytes: u64,
@@ -33,7 +33,7 @@ pub struct EngineStats {
     /// The total size of deferred writes (remote entries whose timestamps are too far in the future), in
     /// bytes.
     pub held_bytes: u64,
-    /// The number of remote entries that were rejected since startup.
+    /// The number of log entries from peers that failed validation since startup.
     pub refused_entries: u64,
     /// The number of corrupt records that were found on this node's disk since startup.
     pub corrupt_records: u64,
@@ -42,7 +42,8 @@ pub struct EngineStats {
     /// The number of writes since startup that were delayed because a replica in this region had fallen
     /// behind.
     pub throttled_writes: u64,
-    /// The number of idle sessions that this node has ended since startup.
+    /// The number of sessions whose content this node has dropped since startup because they exceeded their
+    /// idle timeout.
     pub lapsed_sessions: u64,
     /// The number of sessions that this node has removed at their absolute deadline since startup. It
     /// excludes sessions that a revocation or the idle timeout had already ended.

@@ -14,7 +14,8 @@ use super::cleanup::schedule::SweepSchedule;
 use super::error::EngineError;
 use super::shared::Shared;
 
-/// How often deferred writes are checked to see whether they can be applied, in milliseconds.
+/// How often to check whether the wall clock has caught up with replicated writes that were deferred because
+/// of a future timestamp, in milliseconds.
 const DEFERRED_POLL_INTERVAL_MS: u64 = 50;
 
 impl Engine {
@@ -34,8 +35,8 @@ impl Engine {
         }
     }
 
-    /// Runs a checkpoint, which makes all current state durable. That includes records merged from peers'
-    /// states, which are not in the log.
+    /// Runs a checkpoint, which makes all current state durable. That includes full records that were copied
+    /// from peers, which are not in the log.
     ///
     /// # Errors
     /// Returns [`EngineError::Store`] if the disk fails.
@@ -99,8 +100,8 @@ async fn run_log_writer(shared: Arc<Shared>) {
 
 /// Awaits `work`, and returns `None` if it takes longer than `timeout`.
 ///
-/// The timeout is split into several sleeps. A pause of the whole machine therefore uses up only one of them,
-/// and is not mistaken for a disk failure.
+/// The timeout is split into several short sleeps. If the whole machine is paused, only the current sleep
+/// expires, so the pause is not mistaken for a disk failure.
 async fn with_pause_tolerant_timeout<T>(work: impl Future<Output = T>, timeout: Duration) -> Option<T> {
     const SLEEP_COUNT: u32 = 10;
     tokio::pin!(work);

@@ -11,13 +11,13 @@ pub struct StoreConfig {
     /// The size of the database's page cache, in bytes. The minimum is 1 MiB, and the default is 8 MiB. It
     /// can be small because the engine has its own record cache.
     pub cache_bytes: u64,
-    /// The ratio of disk usage to live data above which a compaction starts. The minimum is 1.5, and the
-    /// default is 2.5.
+    /// The ratio of the database's size on disk to the size of its current keys and values, above which a
+    /// compaction starts. The minimum is 1.5, and the default is 2.5.
     pub compaction_ratio_max: f64,
     /// The disk usage below which no compaction starts, in bytes. The default is 64 MiB.
     pub compaction_bytes_min: u64,
-    /// The number of bytes that one compaction step copies while writers wait. It ranges from 4 KiB to 64
-    /// MiB, and the default is 64 KiB.
+    /// The number of bytes that a compaction copies in one step. Writes are blocked during each step. The
+    /// allowed range is 4 KiB to 64 MiB, and the default is 64 KiB.
     pub compaction_step_bytes: u64,
     /// How often to check whether a compaction is needed, in milliseconds. The minimum is 100, and the
     /// default is 10,000.

@@ -1,6 +1,6 @@
 //! The errors that store operations return.
 
-/// The error of a store operation.
+/// An error from a store operation.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum StoreError {
     /// An I/O operation failed.
@@ -19,8 +19,8 @@ pub enum StoreError {
         /// A description of the check that failed.
         detail: String,
     },
-    /// The data directory cannot be used, for example because it belongs to another node, cluster, release or
-    /// process.
+    /// The data directory cannot be used. For example, it belongs to another node or cluster, was written by
+    /// a newer release, or is locked by another process.
     #[error("cannot use this data directory: {detail}")]
     Unusable {
         /// The reason why the directory cannot be used.
@@ -29,8 +29,9 @@ pub enum StoreError {
 }
 
 impl StoreError {
-    /// Returns whether the disk has failed, so that further writes cannot be trusted. A corrupt value does
-    /// not count, because it implies nothing about other values.
+    /// Returns whether this error means that the disk has failed, so that further writes cannot be trusted.
+    /// That is true of every error except `Corrupt`, because one corrupt value implies nothing about the
+    /// others.
     #[must_use]
     pub fn is_disk_failure(&self) -> bool {
         !matches!(self, Self::Corrupt { .. })

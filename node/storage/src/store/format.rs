@@ -3,7 +3,8 @@
 use super::keys::{FORMAT_VERSION, FormatVersion, MetaValue};
 use super::{Batch, Store, StoreError};
 
-/// The format of a data directory that has no stored version, as written by the first releases.
+/// The format version to assume for a data directory that has no stored version, because an early release
+/// created it.
 const UNVERSIONED_FORMAT: u32 = 1;
 
 /// Checks that this release supports the store's data format, and marks older data with the current format

@@ -30,10 +30,11 @@ pub use {self::encryption::SealedStore, self::sled_store::Progress};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
 pub enum Tree {
-    /// The disk's identity, the incarnation and format versions. This tree is never encrypted.
+    /// The node's identity, restart counter (incarnation), data format version and encryption metadata. This
+    /// tree is never encrypted.
     Meta = 1,
-    /// The blocks of the replication log, keyed by [`keys::BlockKey`]. The log is stored separately, so a
-    /// batch cannot change both the log and another tree.
+    /// The replication log, as blocks of entries that are keyed by [`keys::BlockKey`]. The log is stored
+    /// separately, so a batch cannot change both the log and another tree.
     Log = 2,
     /// Session records, keyed by partition and session key.
     Records = 3,
@@ -41,8 +42,8 @@ pub enum Tree {
     Partitions = 4,
     /// Raft's log, vote and state machine.
     Raft = 5,
-    /// The changes to large records since their full copies were written to [`Self::Records`], keyed by
-    /// partition and session key.
+    /// The fields of large records that have changed since their full copies were written to
+    /// [`Self::Records`]. The keys are the same as in that tree.
     Deltas = 6,
 }
 
@@ -72,7 +73,8 @@ impl Batch {
         self.changes.push((tree, key.into(), None));
     }
 
-    /// Returns whether this batch changes the log.
+    /// Returns whether this batch changes the replication log, which is stored separately from the other
+    /// trees.
     ///
     /// # Errors
     /// Fails if the batch changes both the log and another tree.
@@ -92,18 +94,17 @@ pub type Entry = (Vec<u8>, Vec<u8>);
 /// A node's persistent key-value storage. Methods may block on disk I/O, so keep them off a request's hot
 /// path.
 ///
-/// Once `apply` returns, reads see the batch. Once a later `sync` returns, the batch survives a crash. An
-/// earlier crash may lose whole batches, newest first, but never part of a batch.
+/// Once `apply` returns, reads see the batch. Once a later `sync` returns, the batch survives a crash. A
+/// crash before that sync may lose the newest batches, but never only part of a batch.
 ///
-/// The log is synced separately, with `sync_log`. A crash before that sync may lose the newest log changes,
-/// independently of the other trees.
+/// The replication log is synced separately, with `sync_log`. A crash before that sync may lose the newest
+/// log changes, independently of the other trees.
 ///
 /// Within a batch, the last change to a key wins. A scan is not a snapshot: each value is complete, but a
-/// concurrent batch may be visible only at the later keys.
+/// scan that runs concurrently with a batch may see only some of its changes.
 ///
-/// A failed write or sync leaves the disk in an unknown state, and a later successful sync proves nothing.
-/// Every operation except reads may then fail until the store is reopened, and the caller should stop
-/// writing.
+/// A failed write or sync leaves the disk in an unknown state, even if a later sync succeeds. Every operation
+/// except reads may then fail until the store is reopened, and the caller should stop writing.
 pub trait Store: Send + Sync + 'static {
     /// Returns the value of `key` in `tree`, or `None` if the key does not exist.
     fn get(&self, tree: Tree, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError>;
@@ -117,10 +118,11 @@ pub trait Store: Send + Sync + 'static {
     /// Returns the last entry with `key < to`.
     fn last_before(&self, tree: Tree, to: &[u8]) -> Result<Option<Entry>, StoreError>;
 
-    /// Makes all applied batches durable, except those that change the log.
+    /// Makes all applied batches durable, except those that change the replication log. Use `sync_log` for
+    /// those.
     fn sync(&self) -> Result<(), StoreError>;
 
-    /// Makes all applied log batches durable.
+    /// Makes all applied batches that change the replication log durable.
     fn sync_log(&self) -> Result<(), StoreError>;
 
     /// Returns the disk space that the store uses, in bytes.

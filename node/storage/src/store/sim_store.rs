@@ -31,8 +31,8 @@ pub struct SimStore {
 pub enum Crash {
     /// All unsynced data is lost.
     Clean,
-    /// A random prefix of the unsynced batches survives, as does a random prefix of the unsynced log changes.
-    /// Each prefix can range from nothing to everything.
+    /// The oldest unsynced batches survive and the rest are lost, with the cutoff chosen at random. Unsynced
+    /// log changes get a separate random cutoff. Anything from none to all of the data may survive.
     Torn {
         /// The random seed that determines how much survives.
         seed: u64,
@@ -47,7 +47,8 @@ struct DiskState {
     unsynced_batches: Vec<Batch>,
     /// The unsynced changes to the log, which is synced separately from the other trees.
     unsynced_log: Vec<Change>,
-    /// A counter that every open and crash increments, which invalidates older handles.
+    /// A counter that increases each time the disk is opened or crashes. A `SimStore` handle is valid only
+    /// while it has the current value.
     open_epoch: u64,
     sync_error: Option<StoreError>,
     faults: InjectedFaults,
@@ -67,7 +68,7 @@ impl SimDisk {
         Self::default()
     }
 
-    /// Opens the disk. Operations on earlier handles fail from now on.
+    /// Opens the disk and returns a new handle. From now on, operations on earlier handles fail.
     #[must_use]
     pub fn open(&self) -> SimStore {
         let mut state = self.state.lock();
@@ -76,8 +77,8 @@ impl SimDisk {
         SimStore { disk: self.clone(), open_epoch: state.open_epoch }
     }
 
-    /// Simulates a power loss. Unsynced batches and log changes are lost, newest first, and a batch is never
-    /// partly kept.
+    /// Simulates a power loss. `crash` determines how many unsynced batches and log changes survive. The
+    /// newest are lost first, and a batch is never partly kept.
     pub fn crash(&self, crash: Crash) {
         let mut state = self.state.lock();
         let unsynced = std::mem::take(&mut state.unsynced_batches);
@@ -113,8 +114,8 @@ impl SimDisk {
         self.state.lock().faults.capacity_bytes = bytes_max;
     }
 
-    /// Flips one bit of a stored value. The index `bit` wraps around at the value's length. Returns false if
-    /// the value is missing or empty.
+    /// Flips one bit of a stored value, to simulate corruption. `bit` is taken modulo the value's length in
+    /// bits. Returns false if the value is missing or empty.
     pub fn flip_bit(&self, tree: Tree, key: &[u8], bit: usize) -> bool {
         let mut state = self.state.lock();
         let location = (tree, key.to_vec());
@@ -131,7 +132,7 @@ impl SimDisk {
         Self { state: Arc::new(Mutex::new(state)) }
     }
 
-    /// Returns a copy of this disk in which `tree` is replaced with its contents on `other`.
+    /// Returns a copy of this disk, except that the contents of `tree` are taken from the disk `other`.
     #[must_use]
     pub fn copy_with(&self, tree: Tree, other: &Self) -> Self {
         let copy = self.copy();
@@ -169,7 +170,8 @@ impl SimDisk {
 }
 
 impl SimStore {
-    /// Runs `use_disk` on the disk's state, unless this handle is stale or an I/O fault is injected.
+    /// Runs `use_disk` on the disk's state. Fails instead if the disk has crashed or was reopened since this
+    /// handle was created, or if all I/O is set to fail.
     fn with_disk<T>(
         &self,
         operation: &'static str,

@@ -12,21 +12,23 @@ use std::time::Duration;
 pub(crate) use self::progress::ProgressDisplay;
 pub(crate) use self::tally::BatchStats;
 
-/// How long to wait for a result before emitting a tick, which lets the caller refresh its progress display.
+/// How long to wait for a worker's result before emitting `BatchEvent::ProgressTimerElapsed`, so that the
+/// caller can refresh its progress display.
 const TICK_INTERVAL: Duration = Duration::from_millis(200);
 
 /// A notification from the worker pool to the calling thread.
 pub(crate) enum BatchEvent<T> {
-    /// A worker finished the given number, with the given result.
+    /// A worker finished one job. Contains the job's number, such as a seed, and its result.
     Done(u64, T),
-    /// No worker finished during the last `TICK_INTERVAL`.
+    /// No job finished during the last `PROGRESS_REFRESH_INTERVAL`. The caller can use this event to refresh
+    /// its progress display.
     Tick,
 }
 
-/// Calls `work` for each number in `range` on `jobs` threads, and passes the results to `on_event` on the
-/// calling thread, in order of completion.
+/// Calls `work` once for each number in `range`, using `thread_count` worker threads. Passes the results to
+/// `on_event` on the calling thread, in order of completion.
 ///
-/// Once `on_event` returns false, the workers start no further numbers.
+/// Once `on_event` returns false, the workers finish their current jobs and start no new ones.
 pub(crate) fn run_in_parallel<T: Send>(
     range: Range<u64>,
     jobs: usize,

@@ -7,10 +7,11 @@ use indicatif::{ProgressBar, ProgressStyle};
 
 use crate::cli::{host, output};
 
-/// The interval between progress lines when there is no progress bar.
+/// How often a line of progress text is printed when no progress bar is shown.
 const LINE_INTERVAL: Duration = Duration::from_secs(10);
 
-/// A progress display on standard error, which is either a bar or periodic lines.
+/// A progress display on standard error. It is a progress bar on a terminal, and otherwise prints a line of
+/// text periodically.
 pub(crate) struct ProgressDisplay {
     bar: Option<ProgressBar>,
     unit_name: &'static str,
@@ -20,8 +21,8 @@ pub(crate) struct ProgressDisplay {
 }
 
 impl ProgressDisplay {
-    /// Starts a display that counts items called `unit_name`, up to an optional total. If `plain` is true, it
-    /// prints lines even on a terminal.
+    /// Starts a display that counts completed items. `item_name` is their plural name, such as "seeds". If
+    /// `plain` is true, it prints lines of text instead of a bar, even on a terminal.
     pub(crate) fn new(unit_name: &'static str, total: Option<u64>, plain: bool) -> Self {
         let bar = (!plain && io::stderr().is_terminal()).then(|| new_progress_bar(total));
         let now = host::now();
@@ -33,8 +34,8 @@ impl ProgressDisplay {
         host::now() - self.started_at
     }
 
-    /// Updates the number of completed items and the status text. Without a bar, prints at most one line per
-    /// `LINE_INTERVAL`.
+    /// Updates the number of completed items and the status text. If no progress bar is shown, prints at most
+    /// one line per `PROGRESS_LINE_INTERVAL`.
     pub(crate) fn update(&mut self, done: u64, status: impl FnOnce() -> String) {
         if let Some(bar) = &self.bar {
             bar.set_position(done);

@@ -9,7 +9,8 @@ use super::BatchStats;
 use crate::cli::output::Table;
 
 impl BatchStats {
-    /// Returns the summary lines: fault coverage, speed and request counts, followed by the failing seeds.
+    /// Returns the summary of all runs as lines of text: which faults were exercised, the simulation speed,
+    /// the request counts, and the failing seeds.
     pub(crate) fn summary_lines(&self, elapsed: Duration) -> Vec<String> {
         let mut lines = self.fault_table();
         lines.push(String::new());
@@ -41,8 +42,8 @@ impl BatchStats {
         lines
     }
 
-    /// Returns a table of the number of runs in which each fault class was injected and had an effect. For a
-    /// scenario, the table omits classes that were never injected.
+    /// Returns a table that shows, for each kind of fault, how many runs injected it and in how many it had
+    /// an effect. If the runs followed a scenario, omits the kinds that were never injected.
     fn fault_table(&self) -> Vec<String> {
         let mut table = Table::new(["fault", "injected in", "had an effect in"]);
         for class in supported_fault_classes(self.level) {
@@ -59,8 +60,8 @@ impl BatchStats {
         table.render()
     }
 
-    /// Describes the shortest run's duration and the number of faults per run. Returns `None` if no run has
-    /// finished.
+    /// Describes the shortest run's duration, and the lowest and average number of faults per run. Returns
+    /// `None` if no run has finished.
     fn run_size_line(&self) -> Option<String> {
         let (us_min, faults_min) = self.duration_and_faults_min?;
         Some(format!(

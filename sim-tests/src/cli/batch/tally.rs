@@ -24,21 +24,22 @@ pub(crate) struct BatchStats {
     pub(crate) scenario: Option<String>,
     pub(crate) seed_count: u64,
     pub(crate) simulated_us: u64,
-    /// The minimum simulated duration (in microseconds) and the minimum number of started faults, over all
-    /// runs. `None` until a run has finished.
+    /// The shortest simulated duration of any run, in microseconds, and the lowest number of faults that any
+    /// run started. `None` until a run has finished.
     pub(crate) duration_and_faults_min: Option<(u64, u64)>,
     pub(crate) faults_started: u64,
     pub(crate) request_counts: RequestCounts,
     pub(crate) redis_counts: RedisCounts,
     pub(crate) coverage: Coverage,
-    /// The number of runs that violated no invariant, but ended before the comparison phase because of
-    /// deferred writes.
+    /// The number of runs that violated no invariant, but stopped before the final comparison of replicas.
+    /// That happens when a clock fault creates writes with future timestamps, which other nodes hold back.
     pub(crate) runs_ended_early: u64,
     pub(crate) failures: Vec<FailedSeed>,
 }
 
 impl BatchStats {
-    /// Creates empty statistics for a batch of runs at `level`.
+    /// Creates empty statistics for a batch of runs with the given simulation level and optional scenario
+    /// name.
     pub(crate) fn new(level: Level, scenario: Option<String>) -> Self {
         Self {
             level,

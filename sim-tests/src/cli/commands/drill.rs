@@ -10,7 +10,8 @@ use crate::cli::batch::{BatchEvent, ProgressDisplay, run_in_parallel};
 use crate::cli::error::CliError;
 use crate::cli::{host, output, panics};
 
-/// Runs the drill once per seed, prints the verdict, and writes an HTML report if requested.
+/// Simulates the outage that a drill file describes, once per seed. Prints the combined results, and writes
+/// an HTML report if requested.
 pub(crate) fn run(args: &DrillArgs) -> Result<(), CliError> {
     let drill = load_drill(&args.file)?;
     panics::install_quiet_hook();

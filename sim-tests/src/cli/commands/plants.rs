@@ -1,9 +1,11 @@
-//! `sojourn-sim plants`: checks that each injected bug is detected, and reports how many seeds that takes.
+//! `sojourn-sim plants`: checks that the simulator detects each deliberately injected bug, and reports how
+//! many seeds that takes.
 
 use crate::cli::args::PlantsArgs;
 use crate::cli::error::CliError;
 
-/// Fails with instructions for building the simulator with injected bugs.
+/// Always returns an error, because this build has no injected bugs. The message explains how to build the
+/// simulator with them.
 #[cfg(not(feature = "planted-bugs"))]
 pub(crate) fn run(_args: &PlantsArgs) -> Result<(), CliError> {
     let build = "cargo run --release -p sojourn_sim --features planted-bugs --bin sojourn-sim -- plants";
@@ -28,7 +30,8 @@ mod hunt {
     const CORE_SEEDS_MAX: u64 = 2_000;
     const FULL_SEEDS_MAX: u64 = 60;
 
-    /// Searches for every injected bug, or for the one named by `--only`, and prints a table of the results.
+    /// Searches for a seed that exposes each injected bug, or only the bug named by `--only`. Prints a table
+    /// of the results.
     pub(crate) fn run(args: &PlantsArgs) -> Result<(), CliError> {
         let bugs = match &args.only {
             Some(name) => vec![find_bug(name)?],

@@ -9,7 +9,7 @@ use crate::cli::args::ReplayArgs;
 use crate::cli::error::CliError;
 use crate::cli::{output, plan_source};
 
-/// Prints the plan, runs it, and reports whether an invariant was violated.
+/// Describes the selected simulation, runs it, and reports whether an invariant was violated.
 pub(crate) fn run(args: &ReplayArgs) -> Result<(), CliError> {
     let plan = plan_source::plan_from_args(&args.plan)?;
     output::print_lines(prose::describe_plan(&plan));

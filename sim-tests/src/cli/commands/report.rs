@@ -10,8 +10,8 @@ use crate::cli::args::ReportArgs;
 use crate::cli::error::CliError;
 use crate::cli::{output, plan_source};
 
-/// Runs the plan and writes its report. If an invariant was violated, the command writes the report first and
-/// then fails.
+/// Runs one simulation and writes its HTML report. If an invariant was violated, still writes the report, and
+/// then returns an error.
 pub(crate) fn run(args: &ReportArgs) -> Result<(), CliError> {
     let plan = plan_source::plan_from_args(&args.plan)?;
     let outcome = sojourn_sim::run(&plan, true);

@@ -10,7 +10,7 @@ use crate::cli::{host, output, panics, plan_source};
 
 const SEEDS_DEFAULT: u64 = 1_000;
 
-/// Runs the seeds and prints a summary of the results.
+/// Runs one simulation for each requested seed, in parallel, and prints a summary of the results.
 pub(crate) fn run(args: &RunArgs) -> Result<(), CliError> {
     let scenario = args.scenario.as_deref();
     let level = plan_source::resolve_level(args.level, scenario);

@@ -12,7 +12,8 @@ use crate::cli::batch::ProgressDisplay;
 use crate::cli::error::CliError;
 use crate::cli::{output, panics, plan_source};
 
-/// Shrinks the plan, writes the result to a file, and prints a description of it.
+/// Reduces a failing simulation plan to a smaller one with the same failure. Writes the smaller plan to a
+/// file, and prints a description of it.
 pub(crate) fn run(args: &ShrinkArgs) -> Result<(), CliError> {
     let plan = plan_source::plan_from_args(&args.plan)?;
     panics::install_quiet_hook();

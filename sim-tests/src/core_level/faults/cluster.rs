@@ -132,8 +132,8 @@ impl World {
         }
     }
 
-    /// Cuts a machine's power and wipes its disk. Its backups are discarded, because the machine will rejoin
-    /// as a new replica.
+    /// Cuts a node's power and wipes its disk. Also discards the backups of that disk, because the node will
+    /// rejoin as a new replica.
     fn wipe_node(&mut self, node: NodeId) {
         self.cut_power(node, false);
         self.faults.backups.retain(|_, backup| backup.node != node);
@@ -170,8 +170,8 @@ impl World {
         drop(self.propose(None, Change::SetState { replica, state: Member::Removed }));
     }
 
-    /// Removes a destroyed node, and keeps doing so for the rest of the run. The node can still become a
-    /// member later, if its join proposal was in flight.
+    /// Periodically proposes the removal of a destroyed node, for the rest of the run. One removal is not
+    /// enough, because a join proposal that was in flight can still make the node a member.
     fn keep_removing_lost_node(&mut self, node: NodeId) {
         if let Some(replica) = self.replica_of(node) {
             self.propose_removal(replica);
@@ -203,7 +203,8 @@ impl World {
         self.faults.pending_effects.insert(fault_index, ExpectedEffect::Fenced(clone));
     }
 
-    /// Records that `accepted_by` accepted a link from `node`, which it should have rejected.
+    /// Records an invariant violation: `accepted_by` accepted a replication link from `node`, although the
+    /// cluster must reject `node`.
     pub(in crate::core_level) fn record_fencing_failure(&mut self, node: NodeId, accepted_by: NodeId) {
         self.trace(&("let in", node, accepted_by));
         self.record(RunEvent::FencingFailed { node });
@@ -224,8 +225,8 @@ impl World {
         self.nodes.iter().filter(is_unfenced).map(|machine| machine.id).collect()
     }
 
-    /// Returns whether a majority of the voters would survive the loss of `region`. Without that majority,
-    /// the membership could never be repaired.
+    /// Returns whether a majority of the Raft voters would survive the loss of `region`. Without that
+    /// majority, the lost nodes could never be removed or replaced.
     pub(super) fn can_lose_region(&self, region: usize) -> bool {
         let voters = desired_voters(&self.raft.committed_state().nodes, 5);
         let machines = voters.iter().filter_map(|voter| self.raft.node_of_replica(*voter));

@@ -20,7 +20,8 @@ impl World {
             && others.any(|other| other.region == member.region && other.state == Member::Active)
     }
 
-    /// Starts draining a node. With `remove_after`, the node is removed once its handover is complete.
+    /// Starts moving all partitions off `node`. If `remove_after` is true, the node is removed from the
+    /// cluster once other replicas have all of its data.
     pub(super) fn drain_node(&mut self, fault_index: usize, node: NodeId, remove_after: bool) {
         let Some(replica) = self.replica_of(node) else { return };
         self.faults.drained_replicas.insert(fault_index, replica);
@@ -43,8 +44,8 @@ impl World {
         }
     }
 
-    /// Returns whether a draining node has stopped serving, and reports that other replicas have confirmed
-    /// all of its data.
+    /// Returns whether a draining node has finished its handover: it no longer serves requests, and other
+    /// replicas have confirmed that they have all of its data.
     fn has_handed_over(&mut self, node: NodeId, replica: ReplicaId) -> bool {
         let epoch = self.raft.committed_state().epoch;
         let Some(machine) = self.machine(node).filter(|machine| machine.is_up()) else { return false };

@@ -17,12 +17,13 @@ pub(in crate::core_level) enum ExpectedEffect {
     DiskDelayed(NodeId),
     /// The node is ready.
     Ready(NodeId),
-    /// The node was rejected, or has learned of its removal.
+    /// The node has stopped, because the cluster rejected or removed it.
     Fenced(NodeId),
 }
 
 impl World {
-    /// Marks every fault whose expected effect has occurred as observed.
+    /// Checks whether the expected effect of each fault has occurred, and records the faults for which it
+    /// has.
     pub(in crate::core_level) fn check_fault_effects(&mut self) {
         let pending: Vec<(usize, ExpectedEffect)> =
             self.faults.pending_effects.iter().map(|(fault_index, effect)| (*fault_index, *effect)).collect();

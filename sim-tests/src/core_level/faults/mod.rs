@@ -25,24 +25,26 @@ use crate::record::{NodeState, RunEvent};
 /// The state of the plan's faults. Each fault is identified by its index in the plan.
 pub(super) struct FaultTracker {
     planned: Vec<PlannedFault>,
-    /// The faults that have started and not yet ended.
+    /// The indexes of the faults that have started and not yet ended.
     active: BTreeSet<usize>,
     started: BTreeSet<usize>,
-    /// The faults that have had an effect.
+    /// The indexes of the faults that have had an effect on a node or a message.
     observed: BTreeSet<usize>,
-    /// For each fault that is not yet observed, the condition that shows it had an effect.
+    /// For each fault that has had no effect yet, the condition that would show an effect. The key is the
+    /// fault's index.
     pending_effects: BTreeMap<usize, ExpectedEffect>,
     backups: BTreeMap<usize, DiskBackup>,
     /// The nodes that each `RegionLost` fault destroyed.
     lost_nodes: BTreeMap<usize, Vec<NodeId>>,
     cloned_nodes: BTreeMap<usize, NodeId>,
-    /// The replica that each drain fault is draining. It is reactivated when the fault ends, unless it was
-    /// removed.
+    /// The replica that each drain fault is draining. When the fault ends, the replica is reactivated unless
+    /// it was removed.
     drained_replicas: BTreeMap<usize, ReplicaId>,
     poisoner: Poisoner,
 }
 
-/// A copy of a node's disk and cluster state, which is restored when the fault ends.
+/// A copy of a node's disk and cluster state. A `BackupRestored` fault takes the copy when it starts, and
+/// restores the copy when it ends.
 struct DiskBackup {
     node: NodeId,
     disk: SimDisk,
@@ -71,7 +73,8 @@ impl FaultTracker {
 }
 
 impl World {
-    /// Schedules the start and the end of every fault, relative to the current time.
+    /// Schedules the start and the end of every fault in the plan. The plan's times count from the moment of
+    /// this call.
     pub(super) fn schedule_faults(&mut self) {
         for (fault_index, planned) in self.faults.planned.clone().into_iter().enumerate() {
             let at_us = planned.at_ms * 1_000;
@@ -126,7 +129,8 @@ impl World {
         }
     }
 
-    /// Returns whether the cluster's current state allows `fault`. Otherwise the fault is skipped.
+    /// Returns whether `fault` can be injected in the cluster's current state. For example, the node that it
+    /// targets must be running.
     fn can_inject(&mut self, fault: &Fault) -> bool {
         match fault {
             Fault::RegionLost { region } => self.can_lose_region(usize::from(*region)),

@@ -15,26 +15,28 @@ use crate::core_level::operations::{
 };
 use crate::plan::SessionId;
 
-/// The number of reads and creations in one overload burst.
+/// The number of requests that one overload fault spreads over its duration. Each request reads or creates a
+/// session.
 const BURST_REQUEST_COUNT: u64 = 150;
 
-/// The number of sessions created during a long outage. They fill the smallest replication log several times.
+/// The number of sessions that are created during a `LongOutage` fault. Their writes fill the smallest
+/// replication log that a plan can configure several times over.
 const OUTAGE_SESSION_COUNT: u64 = 64;
 
-/// The number of additional reads in a burst that use nonexistent session IDs.
+/// The number of reads of nonexistent session IDs that one overload fault sends.
 const UNKNOWN_ID_COUNT: u32 = 50;
 
-/// The first session number for background load. It is above the numbers that the plan and the liveness phase
-/// use.
+/// The first session number for background load. All other sessions that a run creates have lower numbers.
 const BACKGROUND_SESSION_BASE: u32 = 2_000_000;
 
-/// The first of the session numbers that are never created.
+/// The first session number for reads of nonexistent sessions. No session with this or a higher number is
+/// ever created.
 const UNKNOWN_SESSION_BASE: u32 = 3_000_000;
 
 const VALUE_BYTES: usize = 256;
 
-/// The lifetime of a background session. It exceeds the largest clock offset, so clock faults cannot expire
-/// the session.
+/// The TTL of sessions that are created as background load. It exceeds the largest clock offset, so that
+/// clock faults cannot expire these sessions.
 const BACKGROUND_SESSION_TTL_MS: u64 = 24 * 3_600_000;
 
 impl World {
@@ -56,8 +58,8 @@ impl World {
         }
     }
 
-    /// Schedules enough writes during a node's outage that its peers' logs no longer contain all the entries
-    /// it missed.
+    /// Schedules enough writes during a node's outage to overflow its peers' replication logs. The node then
+    /// cannot catch up from those logs alone.
     pub(super) fn overflow_replication_logs(&mut self, fault_index: usize) {
         for _ in 0..OUTAGE_SESSION_COUNT {
             let region = self.rng.random_range(0..self.plan.shape.regions.len().max(1));

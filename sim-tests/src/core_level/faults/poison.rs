@@ -1,4 +1,5 @@
-//! Duplicates, reorders and poisons replicated entries just before the engine applies them.
+//! Duplicates, reorders and corrupts replicated log entries just before the engine applies them. A
+//! deliberately malformed or forged entry is called poisoned.
 
 use std::collections::BTreeMap;
 
@@ -13,24 +14,26 @@ use crate::core_level::network::NetworkFault;
 use crate::plan::NodeId;
 use crate::record::RunEvent;
 
-/// An attribute name that only poisoned entries use.
+/// The name of an attribute that the simulator adds to forged log entries. If a session contains this
+/// attribute, a node has accepted a forged entry.
 pub(in crate::core_level) const POISON_ATTRIBUTE: &str = "poison";
 
-/// Returns whether a fragment contains the poison marker. Poisoned fragments that consist of random bytes or
-/// zeros are not detected.
+/// Returns whether a log entry's payload contains `POISON_ATTRIBUTE`, which marks forged entries. Payloads
+/// that were replaced with random bytes or zeros are not detected.
 pub(in crate::core_level) fn is_poisoned(fragment: &[u8]) -> bool {
     fragment.windows(POISON_ATTRIBUTE.len()).any(|bytes| bytes == POISON_ATTRIBUTE.as_bytes())
 }
 
-/// The maximum number of entries that one fault poisons.
+/// The maximum number of log entries that one `Poison` fault replaces with malformed or forged entries.
 const POISONED_ENTRIES_MAX: usize = 8;
 
-/// One byte more than the decoder's size limit.
+/// The size of a log entry payload that exceeds the decoder's limit by one byte.
 const OVERSIZE_BYTES: usize = (4 << 20) + 1;
 
 const DECADE_MS: u64 = 10 * 365 * 86_400_000;
 
-/// Tracks the active poison faults, each with its target node and the number of entries poisoned so far.
+/// Tracks the active `Poison` faults, which corrupt the log entries that a node receives. Stores each fault's
+/// target node and the number of entries that it has corrupted.
 #[derive(Default)]
 pub(super) struct Poisoner {
     faults: BTreeMap<usize, (NodeId, usize)>,
@@ -45,8 +48,8 @@ impl Poisoner {
         self.faults.remove(&fault_index);
     }
 
-    /// Returns a fault that may poison another entry for `node`, and counts the entry against that fault's
-    /// limit.
+    /// Returns the index of a `Poison` fault that targets `node` and may corrupt one more log entry. The
+    /// entry is counted against that fault's limit.
     fn try_claim_entry(&mut self, node: NodeId) -> Option<usize> {
         let can_poison =
             |(target, count): &&mut (NodeId, usize)| *target == node && *count < POISONED_ENTRIES_MAX;
@@ -58,8 +61,8 @@ impl Poisoner {
 }
 
 impl World {
-    /// Applies the active duplication, reordering and poison faults to an incoming batch. Returns the entries
-    /// to apply now.
+    /// Duplicates, reorders or corrupts an incoming batch of log entries, according to the active faults.
+    /// Returns the entries to apply immediately.
     pub(in crate::core_level) fn tamper_with_batch(
         &mut self,
         process: (NodeId, u64),

@@ -1,4 +1,4 @@
-//! Opens links as the replication driver does: each node dials every peer to which it has no link.
+//! Opens replication links as a real node does: each node dials every peer to which it has no link.
 
 use sojourn_node::env::Rng;
 use sojourn_node::membership::{Membership, NodeState};
@@ -12,11 +12,11 @@ use crate::core_level::node::parse_node_address;
 use crate::core_level::world::World;
 use crate::plan::{Fault, NodeId};
 
-/// A link that lasted at least this long resets the dial backoff to its minimum.
+/// If a link stayed open for at least this many microseconds, the reconnect backoff is reset to its minimum.
 const STABLE_LINK_US: u64 = 10_000_000;
 
 impl World {
-    /// Starts one dialer for each member that the node is not dialing yet.
+    /// Starts connecting to each cluster member that the node is not already dialing.
     pub(in crate::core_level) fn dial_new_members(&mut self, process: (NodeId, u64)) {
         let Some(running) = self.running_node(process) else { return };
         let membership = running.context.membership();
@@ -75,7 +75,7 @@ impl World {
         self.dial_with_backoff(process, peer, self.now_us() - started_us);
     }
 
-    /// Resumes dialing a peer after the link that the peer had opened has closed.
+    /// Resumes dialing `peer` after an inbound link from that peer has closed.
     pub(super) fn redial_after_accepted(&mut self, process: (NodeId, u64), peer: ReplicaId) {
         if self.running_node(process).is_some_and(|running| running.accepted_peers.remove(&peer)) {
             self.dial_with_backoff(process, peer, STABLE_LINK_US);
@@ -96,8 +96,8 @@ impl World {
         self.schedule_on_node(process, jittered_ms * 1_000, move |world| world.dial(process, peer));
     }
 
-    /// Returns whether a node with this view of the membership may accept a link from a fenced caller. That
-    /// is allowed while the caller's removal is not committed, or has not reached the node.
+    /// Returns whether a node may accept a link from `caller` without violating fencing. It may if the
+    /// planned removal of `caller` is not committed yet, or is not yet in the node's `membership`.
     fn may_accept_fenced_peer(&self, caller: NodeId, replica: ReplicaId, membership: &Membership) -> bool {
         let state = self.raft.committed_state();
         let is_removal_committed =

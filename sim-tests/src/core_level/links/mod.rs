@@ -32,8 +32,8 @@ pub(super) enum Frame {
     Close,
 }
 
-/// A connection between two nodes. Side 0 dialed and side 1 accepted. `streams[s]` carries the frames that
-/// side `s` sends.
+/// A simulated connection between two nodes. Both arrays are indexed by side: 0 for the node that dialed, and
+/// 1 for the node that accepted. Each stream carries the frames that its side sends.
 pub(super) struct LinkConnection {
     ends: [ConnectionEnd; 2],
     streams: [FrameStream; 2],
@@ -46,11 +46,12 @@ struct ConnectionEnd {
     is_open: bool,
     link: Option<EstablishedLink>,
     inbox: VecDeque<Frame>,
-    /// Whether the engine is applying a batch. Later frames wait in `inbox` until it finishes.
+    /// Whether the engine is applying a batch of log entries from this connection. Later frames wait in
+    /// `inbox` until the engine has finished.
     is_applying_batch: bool,
 }
 
-/// The link state of one connection end, once the handshake has identified the peer.
+/// The replication state of one end of a connection. It exists once the handshake has identified the peer.
 struct EstablishedLink {
     peer: Origin,
     id: u64,
@@ -79,7 +80,7 @@ impl ConnectionEnd {
 }
 
 impl World {
-    /// Encodes entries as the link's next batch, and sends the batch.
+    /// Encodes log entries as one batch, and sends the batch from the given side of a connection.
     pub(super) fn send_entries(&mut self, conn: u64, side: usize, entries: &[Arc<LogEntry>], relay: bool) {
         let Some(connection) = self.connections.get_mut(&conn) else { return };
         let from = connection.end(side).node;
@@ -94,8 +95,8 @@ impl World {
         self.send_frame(conn, side, Frame::Batch(batch.into()));
     }
 
-    /// Opens the link on this side after a successful handshake. If the node already has a link to the peer,
-    /// one of the two links is closed.
+    /// Registers a connection as the node's replication link to `peer`, after a successful handshake. If the
+    /// node already has a link to that peer, one of the two links is closed.
     fn register_link(&mut self, connection_id: u64, side: usize, peer: Origin) {
         let Some(open) = self.connections.get(&connection_id) else { return };
         let process = open.end(side).process_id();

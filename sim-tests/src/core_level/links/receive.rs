@@ -11,7 +11,8 @@ use crate::core_level::world::World;
 use crate::plan::NodeId;
 
 impl World {
-    /// Processes received frames until the inbox is empty or a batch must wait for the engine.
+    /// Processes the frames that one side of a connection has received. Stops when none are left, or when the
+    /// engine is still applying a batch of log entries.
     pub(in crate::core_level) fn process_inbox(&mut self, conn: u64, side: usize) {
         loop {
             let Some(connection) = self.connections.get_mut(&conn) else { return };
@@ -91,8 +92,8 @@ impl World {
         });
     }
 
-    /// Confirms entries to the origins that requested a confirmation, once the entries are synced to this
-    /// node's disk.
+    /// Waits until this node's disk has synced the writes that `dots` identify, and then confirms those
+    /// writes to the nodes that accepted them.
     fn confirm_once_synced(&mut self, process: (NodeId, u64), dots: Vec<(Partition, Dot)>) {
         if dots.is_empty() {
             return;

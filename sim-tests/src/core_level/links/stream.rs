@@ -16,7 +16,8 @@ const RETRANSMIT_US: u64 = 200_000;
 /// The probability that a lost packet resets the connection, in parts per thousand.
 const RESET_ON_LOSS_PERMILLE: u32 = 20;
 
-/// The percentage of connections that are reset when a network partition that dropped their frames heals.
+/// The probability, in percent, that a connection is reset when a network partition heals. It applies only if
+/// the partition dropped frames of that connection.
 const RESET_ON_HEAL_PERCENT: u32 = 50;
 
 /// The frames in flight in one direction of a connection.
@@ -24,10 +25,10 @@ const RESET_ON_HEAL_PERCENT: u32 = 50;
 pub(super) struct FrameStream {
     in_flight: VecDeque<Frame>,
     last_arrival_us: u64,
-    /// The number of frames whose arrival a network partition is blocking.
+    /// The number of frames that would have arrived by now, but that a network partition is holding back.
     blocked_frames: usize,
-    /// Whether the network partition dropped any of the blocked frames, so that TCP would have to retransmit
-    /// them.
+    /// Whether a network partition dropped any frame of this stream, instead of only delaying it. If so, the
+    /// connection may be reset when the partition heals.
     has_dropped_frames: bool,
 }
 

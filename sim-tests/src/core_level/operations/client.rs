@@ -19,7 +19,8 @@ use crate::record::{IdVersion, ObservedState, Rejection, RequestResult, RunEvent
 
 type WeakWorld = Weak<Mutex<World>>;
 
-/// Spawns a task for each client of the plan. The operations' times are relative to the current time.
+/// Spawns one task for each simulated client. The planned times of the clients' operations count from the
+/// moment of this call.
 #[allow(clippy::disallowed_methods, reason = "clients are part of the world, not of a node")]
 pub(in crate::core_level) fn spawn_clients(world: &mut World) {
     let mut by_client: BTreeMap<u16, Vec<(usize, PlannedOperation)>> = BTreeMap::new();
@@ -89,11 +90,11 @@ async fn send_operation(
 }
 
 impl World {
-    /// Returns whether a create request may be sent.
+    /// Returns whether the planned create request `operation` may be sent.
     ///
-    /// An ID is created again only while its first session cannot have reached its absolute deadline. After
-    /// that session is deleted, the same ID would name a different session, to which the recorded history
-    /// does not apply.
+    /// A session ID may be created a second time only while the first session cannot have expired. Otherwise
+    /// the same ID would name a new session, and the invariant checks would mix up the histories of the two
+    /// sessions.
     fn may_create(&mut self, operation: &PlannedOperation) -> bool {
         let now_us = self.now_us();
         let first_us = *self.sessions.first_create_us.entry(operation.session).or_insert(now_us);
@@ -102,8 +103,8 @@ impl World {
         now_us == first_us || now_us + operation.timeout_ms * 1_000 < window_end_us
     }
 
-    /// Builds an operation's request, with the session ID that it presents. Returns `None` if the operation
-    /// must be skipped.
+    /// Builds the request for a planned operation, and returns it with the session ID that it uses. Returns
+    /// `None` if the operation must be skipped, for example because its session was never created.
     fn build_request(
         &mut self,
         operation_index: usize,
@@ -157,7 +158,7 @@ impl World {
 }
 
 impl ClientSessions {
-    /// Returns the session ID that an operation presents. A retry presents the same ID as the first attempt.
+    /// Returns which of the session's IDs an operation sends. A retry sends the same ID as the first attempt.
     fn presented_id(&mut self, operation_index: usize, operation: &PlannedOperation) -> IdVersion {
         if !operation.action.presents_id() {
             return IdVersion::Original;
@@ -207,8 +208,8 @@ fn consistency_level(operation: &PlannedOperation) -> replication::Consistency {
     }
 }
 
-/// Returns a token for writes that never happened. Its origin alternates between an existing and a
-/// nonexistent replica.
+/// Returns a forged causal token, which refers to writes that never happened. The token names an existing
+/// replica if `operation_index` is even, and a nonexistent replica otherwise.
 fn forged_token(operation_index: usize) -> VersionVector {
     let replica = if operation_index.is_multiple_of(2) { ReplicaId(1) } else { ReplicaId(60_000) };
     crdts::Dot::new(Origin { replica, incarnation: u32::MAX }, 1 << 40).into()

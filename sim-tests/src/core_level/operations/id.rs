@@ -1,5 +1,5 @@
-//! Maps session IDs to the hashes that the engine stores. At the core level, IDs do not need to be
-//! unguessable.
+//! Maps session IDs to the hashes that the engine stores. The mapping is reversible, because simulated IDs do
+//! not need to be secret.
 
 use sojourn_node::session::SecretHash;
 
@@ -13,7 +13,7 @@ pub(in crate::core_level) fn id_to_hash(id: IdVersion) -> SecretHash {
     }
 }
 
-/// Returns the session ID that a hash represents. This is the inverse of `id_to_hash`.
+/// Returns the session ID that a hash represents. This is the inverse of `session_id_to_hash`.
 pub(super) fn hash_to_id(secret: SecretHash) -> IdVersion {
     match u128::from_be_bytes(secret.0).checked_sub(1) {
         None => IdVersion::Original,

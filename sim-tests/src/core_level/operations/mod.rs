@@ -20,10 +20,10 @@ pub(super) use request::{ClientRequest, RequestKind, create_request, encode_toke
 pub(super) use routing::send_request;
 pub(super) use serve::observed_state;
 
-/// The namespace of all sessions at the core level.
+/// The namespace of all sessions in a core-level simulation.
 pub(super) const NAMESPACE: &str = "web";
 
-/// The cluster's ID key, from which session keys are derived.
+/// The secret key with which the simulated cluster hashes session IDs into session keys.
 pub(super) const ID_KEY: [u8; 32] = [9; 32];
 
 /// What the simulated clients know about the sessions, such as their IDs and causal tokens.
@@ -34,10 +34,10 @@ pub(super) struct ClientSessions {
     first_create_us: BTreeMap<SessionId, u64>,
     /// The causal token that each client has for each session.
     client_tokens: BTreeMap<(u16, SessionId), VersionVector>,
-    /// The causal tokens of all clients, merged per session.
+    /// For each session, a causal token that covers every write that any client has seen.
     newest_tokens: BTreeMap<SessionId, VersionVector>,
     ids: BTreeMap<SessionId, KnownIds>,
-    /// The session ID that each operation presents, so that a retry presents the same ID.
+    /// The session ID that each operation sent, by operation index. A retry must send the same ID.
     presented_ids: BTreeMap<usize, IdVersion>,
     /// The number of sessions created as background load, outside the plan.
     pub(super) background_session_count: u32,

@@ -1,4 +1,4 @@
-//! Builds the requests that a node's coordinator receives.
+//! Builds the client requests that a simulated node receives.
 
 use bytes::Bytes;
 use sojourn_node::coordinator::{
@@ -17,12 +17,12 @@ use crate::record::IdVersion;
 pub(in crate::core_level) struct ClientRequest {
     pub(in crate::core_level) target: Target,
     pub(in crate::core_level) kind: RequestKind,
-    /// The session that this request revokes, if it is a planned revocation. The simulator tracks its
-    /// receipt.
+    /// The session that this request revokes, or `None` for other requests. The simulator then tracks which
+    /// regions apply the revocation.
     pub(in crate::core_level) revoked_session: Option<SessionId>,
 }
 
-/// The operation that a request asks the coordinator to perform.
+/// The operation that a client request asks a node to perform.
 #[derive(Clone)]
 #[allow(clippy::large_enum_variant, reason = "nearly every call is the large variant")]
 pub(in crate::core_level) enum RequestKind {
@@ -57,7 +57,8 @@ pub(in crate::core_level) fn create_request(
     }))
 }
 
-/// Builds the request for the planned operation with index `operation`.
+/// Builds the request that performs `action`. `operation` is the operation's index in the plan, from which
+/// the written values are derived.
 pub(super) fn request_for_action(
     action: Action,
     operation: usize,

@@ -21,8 +21,8 @@ enum AttemptResult {
     Completed(NodeResponse),
 }
 
-/// Tries nodes until one accepts the request, starting in the client's region. If `only_node` is set, only
-/// that node is tried.
+/// Sends `request` to one node after another until a node accepts it, starting in the client's region. If
+/// `only_node` is set, only that node is tried.
 ///
 /// Returns the node that handled the request, the result and the causal token.
 pub(in crate::core_level) async fn send_request(
@@ -62,8 +62,8 @@ fn rejected(rejection: Rejection) -> RequestResult {
     RequestResult::Rejected(rejection)
 }
 
-/// Returns the replicas of `partition` in the committed layout. Those in the client's region come first, in
-/// round-robin order.
+/// Returns the nodes that serve `partition`, in the order in which a client tries them. The nodes of `region`
+/// come first, rotated round-robin.
 fn candidate_nodes(weak_world: &Weak<Mutex<World>>, region: usize, partition: Partition) -> Vec<NodeId> {
     let Some(sim) = weak_world.upgrade() else { return Vec::new() };
     let mut world = sim.lock();

@@ -1,5 +1,5 @@
-//! Handles a request on a node with the production coordinator, and converts the outcome to the recorder's
-//! types.
+//! Handles a client request on a node with the production `Coordinator`, and converts the outcome to a
+//! `RequestResult` for the run's history.
 
 use std::sync::Weak;
 use std::time::Duration;
@@ -36,7 +36,8 @@ pub(super) struct NodeResponse {
 enum RequestSuccess {
     Read(ObservedState, Bytes),
     Written(Bytes),
-    /// A revocation, with its causal token and its receipt token.
+    /// A successful revocation. The fields are its causal token, and the token for polling which regions have
+    /// applied it.
     Revoked(Bytes, Bytes),
 }
 
@@ -108,7 +109,8 @@ async fn execute_request(
     Ok(RequestSuccess::Written(receipt.token))
 }
 
-/// Runs the production attempt, and continues with the production driver if the attempt must wait.
+/// Runs a session operation as a real node does. Tries the synchronous fast path first, and continues
+/// asynchronously if the operation must wait.
 async fn run_session_operation(
     coordinator: &Coordinator,
     call: coordinator::RequestContext<'_>,
@@ -141,7 +143,7 @@ fn decode_token(token: &[u8]) -> Option<VersionVector> {
     CausalToken::decode(token).ok().map(|token| token.vector)
 }
 
-/// Converts a coordinator failure to the result that a client would observe.
+/// Converts an error from the node's `Coordinator` to the result that a client would observe.
 fn failure_to_result(failure: &Failure, is_write: bool, node: NodeId) -> RequestResult {
     let rejection = match failure.reason() {
         Reason::ConsistencyNotReached => return RequestResult::PartialSuccess { node },
@@ -173,7 +175,7 @@ fn failure_to_result(failure: &Failure, is_write: bool, node: NodeId) -> Request
     RequestResult::Rejected(rejection)
 }
 
-/// Returns the session state that a reader of this record would observe at `now_ms`.
+/// Returns the session state that a reader would see in the encoded record `state` at `now_ms`.
 pub(in crate::core_level) fn observed_state(state: &Bytes, now_ms: u64) -> ObservedState {
     let Ok(view) = SessionView::open(state, &DecodeLimits::default()) else { return ObservedState::Partial };
     match view.liveness(now_ms) {

@@ -8,7 +8,7 @@ use crate::plan::Plan;
 use crate::prose::{ClusterNames, pluralize as counted};
 use crate::record::{Rejection, RequestResult};
 
-/// Request counts by result, and the highest latency.
+/// The number of requests with each kind of result, and the highest latency of a served request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RequestStats {
     /// The number of requests that got a definitive response: a success, or a rejection because of the
@@ -16,7 +16,8 @@ pub struct RequestStats {
     pub served: u64,
     /// The number of requests that the cluster could not serve, and that are known to have changed nothing.
     pub rejected: u64,
-    /// The number of requests whose result is unknown, or that were applied with too few confirmations.
+    /// The number of requests whose result is unknown to the client, or that were applied but not confirmed
+    /// by enough replicas.
     pub unknown_or_partial: u64,
     /// The highest latency of a served request, in milliseconds.
     pub latency_ms_max: u64,
@@ -47,7 +48,8 @@ impl RequestStats {
     }
 }
 
-/// Adds a run's requests to the statistics of their regions. Logout probes are not counted.
+/// Adds a run's user requests to the statistics of their regions. Excludes the extra requests that test
+/// whether logged-out sessions are still accepted.
 pub(super) fn count_by_region(
     plan: &Plan,
     requests: &[CompletedRequest<'_>],

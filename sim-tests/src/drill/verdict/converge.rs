@@ -5,10 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::plan::NodeId;
 use crate::record::{NodeState, Phase, RunEvent};
 
-/// Returns the time from the start of the heal phase until all running nodes reported equal digests.
+/// Returns how long the replicas took to converge after all faults ended. They have converged when all
+/// running nodes report equal digests (content hashes).
 ///
-/// If the samples never show that, measures until the start of the comparison phase instead. Returns `None`
-/// if the run reached neither point.
+/// If the periodic samples never show that, measures until the run's final comparison of replicas instead.
+/// Returns `None` if the run reached neither point.
 pub(super) fn convergence_time_ms(timeline: &[(u64, RunEvent)]) -> Option<u64> {
     let healed_us = phase_start_us(timeline, Phase::Heal)?;
     let equal_us =
@@ -21,8 +22,8 @@ fn phase_start_us(timeline: &[(u64, RunEvent)], phase: Phase) -> Option<u64> {
     found.next().map(|(at_us, _)| *at_us)
 }
 
-/// Returns the first time since `healed_us` at which every running node has been sampled and all digests
-/// match.
+/// Returns the first time, at or after `healed_us`, at which every running node has reported its digests
+/// (content hashes) and they all match.
 fn converged_at_us(timeline: &[(u64, RunEvent)], healed_us: u64) -> Option<u64> {
     let mut running_nodes: BTreeSet<NodeId> = BTreeSet::new();
     let mut digests_by_node: BTreeMap<NodeId, &BTreeMap<u16, u128>> = BTreeMap::new();
@@ -49,7 +50,8 @@ fn converged_at_us(timeline: &[(u64, RunEvent)], healed_us: u64) -> Option<u64> 
     None
 }
 
-/// Returns whether all replicas of each partition have the same digest.
+/// Returns whether all replicas of each partition have the same digest (content hash). Each sample maps one
+/// node's partitions to their digests.
 fn digests_match<'a>(samples: impl Iterator<Item = &'a &'a BTreeMap<u16, u128>>) -> bool {
     let mut digests = BTreeMap::new();
     samples

@@ -7,11 +7,12 @@ use crate::plan::{Action, Plan, SessionId};
 use crate::prose::{ClusterNames, format_duration_ms, pluralize};
 use crate::record::{ObservedState, Rejection, RequestResult};
 
-/// Exposure statistics for a group of logouts, over all runs.
+/// Statistics on how often, and for how long, sessions were still accepted after their logout. They cover one
+/// group of logouts over all runs.
 #[derive(Debug, Default)]
 struct ExposureStats {
     logout_count: u64,
-    /// The number of requests that presented a session after its logout was acknowledged.
+    /// The number of requests that used a session after its logout was acknowledged.
     attempts: u64,
     accepted_attempts: u64,
     longest_window: Option<ExposureWindow>,
@@ -22,13 +23,15 @@ struct ExposureStats {
 struct ExposureWindow {
     /// The time from the logout to the last accepted request.
     last_accepted_ms: u64,
-    /// The time from the logout to the first rejection after the last accepted request, if there was one.
+    /// The time from the logout until the region began to reject the session consistently. `None` if no
+    /// request was rejected after the last accepted one.
     first_rejected_ms: Option<u64>,
     logout_region: usize,
     accepting_region: usize,
 }
 
-/// Exposure statistics, split by whether a fault was active when the logout was sent.
+/// Statistics on how long sessions were still accepted after their logout, split by whether a fault was
+/// active when the logout was sent.
 #[derive(Debug, Default)]
 pub(super) struct LogoutExposure {
     without_fault: ExposureStats,
@@ -36,7 +39,8 @@ pub(super) struct LogoutExposure {
 }
 
 impl LogoutExposure {
-    /// Adds the logouts of one run. `requests` must be in the order of their responses.
+    /// Measures how long each session in one run was still accepted after its logout, and adds that to the
+    /// statistics. `requests` must be ordered by completion time.
     pub(super) fn record_run(&mut self, plan: &Plan, requests: &[CompletedRequest<'_>]) {
         let mut logouts: BTreeMap<SessionId, &CompletedRequest<'_>> = BTreeMap::new();
         let mut windows: BTreeMap<(SessionId, usize), ExposureWindow> = BTreeMap::new();
@@ -129,8 +133,8 @@ impl ExposureStats {
     }
 }
 
-/// Returns whether a response accepted or rejected the session. Returns `None` if it did neither, as with a
-/// timeout.
+/// Returns `Some(true)` if a response treated the session as valid, and `Some(false)` if it reported the
+/// session as revoked or not found. Returns `None` for any other result, such as a timeout.
 fn was_session_accepted(result: &RequestResult) -> Option<bool> {
     match result {
         RequestResult::Acknowledged { .. }

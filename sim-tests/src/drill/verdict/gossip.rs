@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 
 use crate::record::{Phase, RunEvent};
 
-/// Describes the mean gossip rate and link count per node, measured between each node's last two samples
-/// before the heal phase. Returns `None` at the core level, which does not count gossip bytes.
+/// Describes the average node's gossip bandwidth and number of connected peers. The bandwidth is measured
+/// between each node's last two samples before the workload ends. Returns `None` for a core-level simulation,
+/// which does not count gossip bytes.
 pub(super) fn describe_traffic(timeline: &[(u64, RunEvent)]) -> Option<String> {
     let mut samples: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for (at_us, event) in

@@ -1,5 +1,5 @@
-//! Summarizes the runs of a drill for an operator: violations, convergence time, logout exposure and
-//! availability.
+//! Summarizes the runs of a drill for an operator: invariant violations, convergence time, how long
+//! logged-out sessions were still accepted, and availability.
 
 mod availability;
 mod converge;
@@ -17,29 +17,32 @@ use crate::prose::{ClusterNames, describe_fault, ended_early_note, format_durati
 use crate::record::{RequestResult, RunEvent, RunOutcome};
 use crate::{RunError, RunFailure};
 
-/// The combined results of all runs of a drill.
+/// The combined results of all runs of a drill (a simulated outage), over all seeds.
 #[derive(Debug, Default)]
 pub struct Verdict {
     run_count: u64,
     simulated_us: u64,
     writes_acknowledged: u64,
     convergence_ms_max: Option<u64>,
-    /// The number of runs that violated no invariant, but ended before the comparison phase because of
-    /// deferred writes.
+    /// The number of runs that violated no invariant, but stopped before the final comparison of replicas.
+    /// That happens when a clock fault creates writes with future timestamps, which other nodes hold back.
     runs_ended_early: u64,
     /// The number of planned faults that could not be applied, over all runs.
     skipped_faults: u64,
     /// The seed and the failure message of each failed run.
     failures: Vec<(u64, String)>,
-    /// The description of gossip traffic, from the first run that measured it.
+    /// A sentence that reports how much bandwidth nodes spent on gossip. It comes from the first run that
+    /// measured this.
     gossip_summary: Option<String>,
-    /// The request results by region index: first those sent with no fault, then those sent during a fault.
+    /// The request statistics of each region, by region index. Each pair covers the requests sent while no
+    /// fault was active, and those sent during a fault.
     requests_by_region: BTreeMap<usize, (RequestStats, RequestStats)>,
     exposures: LogoutExposure,
 }
 
 impl Verdict {
-    /// Adds a finished run to the verdict. The run must have kept its timeline.
+    /// Adds a finished run to the combined results. The run must have been started with `keep_timeline`,
+    /// because the statistics are computed from its events.
     pub fn record_run(&mut self, plan: &Plan, outcome: &RunOutcome) {
         self.run_count += 1;
         self.simulated_us += outcome.simulated_us;
@@ -86,8 +89,8 @@ impl Verdict {
         self.failures.first().map(|(seed, _)| *seed)
     }
 
-    /// Formats the verdict as lines of text. `plan` can be the plan of any run, because all runs have the
-    /// same cluster and faults.
+    /// Formats the combined results as lines of text. `plan` can be the plan of any run, because all runs
+    /// have the same cluster and faults.
     #[must_use]
     pub fn summary_lines(&self, plan: &Plan) -> Vec<String> {
         let mut lines = vec![self.overview_line(plan)];

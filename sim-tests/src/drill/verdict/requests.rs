@@ -15,8 +15,8 @@ pub(super) struct CompletedRequest<'a> {
     pub(super) during_fault: bool,
 }
 
-/// Returns a run's completed requests in the order of their responses. Omits the requests of the liveness
-/// phase, which are not in the plan.
+/// Returns a run's completed requests, ordered by completion time. Omits the liveness checks that the
+/// simulator sends after the faults end, because they are not part of the planned workload.
 pub(super) fn completed_requests<'a>(
     plan: &'a Plan,
     timeline: &'a [(u64, RunEvent)],

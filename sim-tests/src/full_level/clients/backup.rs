@@ -7,11 +7,11 @@ use super::ClientContext;
 use crate::full_level::blackboard::BackupStep;
 use crate::full_level::content::NAMESPACE;
 
-/// Gives this client a random number stream that differs from those of other clients.
+/// The random seed of the backup client. It differs from the seeds of all other clients.
 const CLIENT_SEED: u64 = 0xbac4 << 40;
 
-/// The time limit for the export and for the import. Other faults can keep either from finishing, in which
-/// case the partial result is used.
+/// The time limit for creating a backup, and separately for restoring it. If other faults cause a timeout,
+/// the run continues with the records that were copied so far.
 const STEP_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(super) async fn run_backup_operator(context: ClientContext) {

@@ -11,12 +11,13 @@ use super::redis::{RedisConnection, express_key};
 use super::{ClientContext, RETRY_INTERVAL, RunStage};
 use crate::record::{RedisReply, RunEvent};
 
-/// The maximum time between the stale write and the logout, in milliseconds.
+/// The maximum time between a logout and the session save that races with it, in milliseconds.
 const RACE_WINDOW_MS: u64 = 120;
-/// The number of keys per `MGET` in the final check.
+/// The maximum number of keys per `MGET` when checking that logged-out sessions no longer exist.
 const MGET_KEYS_MAX: usize = 500;
 
-/// Runs all browsers of the region, and finally checks that no logged-out session came back.
+/// Runs the region's simulated web users, whose logouts race with session saves over the Redis protocol. At
+/// the end of the run, checks that no logged-out session exists.
 #[allow(clippy::disallowed_methods, reason = "tasks of a simulated host")]
 pub(super) async fn run_browsers(context: ClientContext) {
     for number in 0..context.plan.shape.redis_browsers {
@@ -62,8 +63,8 @@ async fn run_browser(context: ClientContext, number: u16) {
     }
 }
 
-/// Creates a session, and races its logout against a save in another region. Returns `None` if a connection,
-/// the setup or the save fails.
+/// Creates a session, and then deletes it while another region saves it. Returns `None` if connecting,
+/// creating, reading or saving fails.
 async fn race_logout_against_save(context: &ClientContext, key: &str, rng: &mut StdRng) -> Option<()> {
     let regions = context.plan.shape.regions.len();
     let remote_region = (context.region + rng.random_range(1..regions)) % regions;

@@ -1,14 +1,15 @@
-//! Classifies the client library's errors for the oracle.
+//! Classifies the client library's errors by what they prove about a request's effect, for the invariant
+//! checks.
 //!
-//! If a client retries, an attempt with an unknown outcome may precede the attempt that was rejected. So the
-//! outcome of its rejected writes is unknown. Only for clients without retries does a rejection prove that
-//! nothing changed.
+//! A rejection proves that a write changed nothing only if the client does not retry. With retries, an
+//! earlier attempt may have been applied before a later attempt was rejected, so the write's outcome is
+//! unknown.
 
 use sojourn_client::Error;
 
 use crate::record::Rejection;
 
-/// What a failed request reveals about its effect.
+/// Whether a failed request took effect, as far as its error shows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum FailureKind {
     /// The replica with this ID applied the write, but too few replicas confirmed it.
@@ -17,7 +18,7 @@ pub(super) enum FailureKind {
     Unknown,
 }
 
-/// Classifies a failed read. It always counts as rejected, because a read changes nothing.
+/// Classifies a failed read. The result is always `Rejected`, because a read changes nothing.
 pub(super) fn classify_read_error(error: &Error) -> FailureKind {
     FailureKind::Rejected(match error {
         Error::NotFound => Rejection::NotFound,
@@ -33,7 +34,8 @@ pub(super) fn classify_read_error(error: &Error) -> FailureKind {
     })
 }
 
-/// Classifies a failed write. `retries` says whether the client library may have made several attempts.
+/// Classifies a failed write by whether it took effect. `retries` is true if the client library may have made
+/// several attempts.
 pub(super) fn classify_write_error(error: &Error, retries: bool) -> FailureKind {
     if let Error::Partial(partial) = error {
         let replica = partial.details.metadata.get("replica_id").and_then(|id| id.parse().ok());

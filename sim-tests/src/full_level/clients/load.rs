@@ -6,9 +6,10 @@ use sojourn_client::{Changes, Client, SessionId};
 
 use super::ClientContext;
 
-/// The number of concurrent request loops.
+/// The number of tasks that send requests concurrently during an overload fault.
 const WORKER_COUNT: u32 = 32;
-/// A separate namespace, so that the load does not affect the plan's sessions.
+/// The namespace for overload traffic. It is separate, so that this traffic does not change the sessions that
+/// the invariants check.
 const LOAD_NAMESPACE: &str = "load";
 const REQUEST_INTERVAL: Duration = Duration::from_millis(10);
 /// The number of nonexistent session IDs in each batch read.
@@ -39,7 +40,8 @@ pub(super) async fn run_load_generator(context: ClientContext) {
     }
 }
 
-/// Reads nonexistent sessions until the overload ends. Each read causes a lookup on the other replicas.
+/// Reads nonexistent sessions until the overload fault ends. Each read is expensive, because the node queries
+/// the other replicas before it reports a session as unknown.
 async fn read_unknown_ids(context: ClientContext, client: Client) {
     let mut next_index = 0;
     while *context.blackboard.overloaded_region.borrow() == Some(context.region) {

@@ -36,9 +36,10 @@ use crate::retry_policy::may_retry_on_other_node;
 
 /// The delay before a client retries a failed step, such as connecting or resolving a replica ID.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
-/// How many times a client tries to resolve a replica ID that the observer has not seen yet.
+/// How many times a client tries to map a replica ID to its node. The mapping is missing until that node's
+/// status has been polled.
 const RESOLVE_ATTEMPTS_MAX: u32 = 40;
-/// The timeout of each request in the liveness phase.
+/// The timeout of the requests that check whether the cluster works again after all faults have ended.
 const LIVENESS_TIMEOUT_MS: u64 = 15_000;
 
 /// Returns the name of the host that runs a region's clients.
@@ -54,7 +55,8 @@ pub(super) struct ClientContext {
     pub(super) fault_layer: NetworkFaultLayer,
     pub(super) blackboard: Arc<Blackboard>,
     pub(super) tls: TlsConfig,
-    /// The TLS configuration of a client that has no grant for the plan's namespace.
+    /// The TLS configuration of a client that is not allowed to access the namespace of the simulated
+    /// sessions.
     pub(super) unauthorized_tls: TlsConfig,
     pub(super) region: usize,
     /// All nodes, including those that faults add later.
@@ -64,7 +66,8 @@ pub(super) struct ClientContext {
 /// A simulated client that sends its requests through the client library.
 struct SimClient {
     context: ClientContext,
-    /// The client's index in the plan, or `None` for the client of the liveness phase.
+    /// The client's index in the plan. It is `None` for the extra client that checks whether the cluster
+    /// works again after all faults have ended.
     index: Option<u16>,
     client: Client,
     direct_clients: BTreeMap<NodeId, DirectClient>,
@@ -106,8 +109,8 @@ impl ClientContext {
         self.plan.shape.regions.get(self.region).map_or("", |region| region.name.as_str())
     }
 
-    /// Connects the client library, and retries until it succeeds. The nodes of the local region are listed
-    /// first.
+    /// Creates a `Client` and connects it to the cluster, retrying until that succeeds. Its endpoint list
+    /// starts with the nodes of the local region.
     async fn connect(&self, retries: u32, seed: u64) -> Client {
         let network = SimNetwork {
             fault_layer: self.fault_layer.clone(),
@@ -129,7 +132,8 @@ impl ClientContext {
         }
     }
 
-    /// Returns the node with the given replica ID. Waits a limited time for the observer to learn the ID.
+    /// Returns the node with the replica ID `replica`. If no status poll has reported that ID yet, waits a
+    /// limited time and then returns `None`.
     async fn resolve_replica(&self, replica: u32) -> Option<NodeId> {
         for _ in 0..RESOLVE_ATTEMPTS_MAX {
             if let Some(node) = self.blackboard.state.lock().nodes_by_replica_id.get(&replica) {
@@ -155,8 +159,8 @@ impl SimClient {
         Self { context, index, client, direct_clients: BTreeMap::new() }
     }
 
-    /// Sends this client's planned requests sequentially, each no earlier than its planned time. Stops when
-    /// the chaos phase ends.
+    /// Sends this client's planned requests sequentially, each no earlier than its planned time. Skips the
+    /// remaining requests once fault injection has ended.
     async fn run_planned_operations(&mut self) {
         let blackboard = self.context.blackboard.clone();
         let stage = blackboard.wait_for_stage(|stage| *stage > RunStage::Start).await;
@@ -177,7 +181,8 @@ impl SimClient {
         blackboard.state.lock().clients_done += 1;
     }
 
-    /// Creates, updates and reads a new session during the liveness phase.
+    /// Waits until the cluster has recovered from all faults, and then creates, updates and reads a new
+    /// session to check that requests succeed again.
     async fn run_liveness_operations(&mut self) {
         let blackboard = self.context.blackboard.clone();
         blackboard.wait_for_stage(|stage| *stage >= RunStage::Liveness).await;
@@ -268,7 +273,8 @@ impl SimClient {
         }
     }
 
-    /// Stores the ID and causal token from a response, and converts the outcome to the recorder's type.
+    /// Converts a request's outcome to a `RequestResult` for the run's history. Also stores the session ID
+    /// and causal token from the response, for later requests.
     async fn process_outcome(
         &self,
         operation_index: usize,
@@ -312,7 +318,8 @@ impl SimClient {
         }
     }
 
-    /// Marks a session ID as replaced, after a node has rejected it as rotated.
+    /// Records that a rotation has replaced the session ID `id`. Called after a node has rejected the ID for
+    /// that reason.
     fn mark_id_replaced(&self, session: SessionId, id: IdVersion) {
         if let Some(known) = self.context.blackboard.state.lock().sessions.get_mut(&session) {
             known.ids.record_rejected(id);
@@ -383,7 +390,8 @@ impl SimClient {
     }
 }
 
-/// Sets the plan's session limit on every node, before any fault starts.
+/// Sets the limit on sessions per principal, if `sessions_max` is given. Retries until every node has the
+/// limit.
 async fn set_policy(client: &Client, sessions_max: Option<u64>) {
     let Some(sessions_max) = sessions_max else { return };
     let policy = || Policy { sessions_max: Some(sessions_max), ..Policy::default() };

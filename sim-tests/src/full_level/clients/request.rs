@@ -26,12 +26,13 @@ pub(super) struct PlannedRequest<'a> {
     pub(super) operation_index: usize,
     /// The session ID to present, or `None` if the action needs none.
     pub(super) id: Option<&'a Secret>,
-    /// Which of the session's IDs is presented.
+    /// Identifies the session ID that the request sends: the original ID, or the ID from a specific rotation.
     pub(super) id_version: IdVersion,
     pub(super) token: Option<CausalToken>,
 }
 
-/// Returns an operation's idempotency key. The key is deliberately long, because rotations reject short keys.
+/// Returns an operation's idempotency key. The key is deliberately long, because a node rejects a session ID
+/// rotation whose key is too short.
 pub(super) fn idempotency_key_for(operation_index: usize) -> String {
     format!("operation number {operation_index}")
 }
@@ -150,8 +151,8 @@ impl PlannedRequest<'_> {
         Ok(self.global_write_success(replica))
     }
 
-    /// Builds the result of a write to the global partition. Its response has no token for the session's
-    /// partition, so the request's token is kept.
+    /// Builds the result of a successful global logout or namespace logout. The result keeps the request's
+    /// causal token, because these writes return no token for the session's partition.
     fn global_write_success(&self, replica_id: u32) -> RequestSuccess {
         RequestSuccess {
             replica_id,
@@ -245,8 +246,10 @@ macro_rules! writes {
 
 writes!(CreateCall, UpdateCall, TouchCall, RotateCall, RevokeCall, EndAllSessionsCall, EndNamespaceCall);
 
-/// Returns a token for writes that never happened. Its origin is a future incarnation of replica 1, which
-/// cannot have been retired.
+/// Returns a forged causal token, which refers to writes that never happened.
+///
+/// The token attributes the writes to a future restart (incarnation) of replica 1. A past incarnation would
+/// be unreliable, because nodes eventually stop tracking old incarnations individually.
 pub(super) fn forged_token(partition: u16) -> CausalToken {
     let mut bytes = vec![1];
     // After the version byte come five varints: the partition, the number of origins, the replica ID, the

@@ -1,7 +1,7 @@
-//! A client of another tenant, for invariant I24. It has a valid certificate, and knows session IDs in a
-//! namespace for which it has no grant.
+//! A client of another tenant, which tests access control (invariant I24). It has a valid certificate, and
+//! knows session IDs in a namespace that it is not allowed to access.
 //!
-//! Whatever faults occur, it must not be able to read or change those sessions, or learn their state.
+//! Whatever faults occur, the client must not be able to read or change those sessions, or learn their state.
 
 use std::time::Duration;
 
@@ -15,10 +15,10 @@ use crate::record::RunEvent;
 /// The name in the unauthorized client's certificate.
 pub(in crate::full_level) const UNAUTHORIZED_CLIENT_NAME: &str = "stranger";
 
-/// The interval between access attempts.
+/// The interval between the unauthorized client's attempts to access a session.
 const ATTEMPT_INTERVAL: Duration = Duration::from_millis(1_500);
 const TIMEOUT_MS: u32 = 2_000;
-/// Gives this client a random number stream that differs from those of other clients.
+/// The random seed of the unauthorized client. It differs from the seeds of all other clients.
 const CLIENT_SEED: u64 = 0x57a6 << 40;
 
 /// Tries to access sessions until the run ends, and records a violation if a response reveals anything about

@@ -10,11 +10,11 @@ use super::{ClientContext, RETRY_INTERVAL};
 use crate::plan::{INITIAL_ATTRIBUTE, SessionId, operation_that_wrote};
 use crate::record::{FeedEvent, RunEvent};
 
-/// The client reconnects from its cursor after this many batches of events.
+/// The number of event batches after which the change feed client reconnects, to test resuming from a cursor.
 const BATCHES_PER_WATCH: usize = 8;
 /// How long opening the feed may take before the client retries.
 const OPEN_TIMEOUT_MS: u32 = 5_000;
-/// Gives this client a random number stream that differs from those of other clients.
+/// The random seed of the change feed client. It differs from the seeds of all other clients.
 const CLIENT_SEED: u64 = 0xfeed << 40;
 
 /// Records the change feed's events until the run ends.
@@ -49,8 +49,8 @@ struct FeedConsumer {
     context: ClientContext,
     /// The sessions whose creation event has arrived, by session key.
     sessions_by_key: BTreeMap<[u8; 16], SessionId>,
-    /// The keys of sessions whose revocation arrived before their creation. Writes from different nodes can
-    /// arrive in any order.
+    /// The keys of sessions whose revocation event arrived before their creation event. This can happen
+    /// because the feed does not order writes from different nodes.
     early_revocations: BTreeSet<[u8; 16]>,
 }
 
@@ -85,8 +85,8 @@ impl FeedConsumer {
         session.map(|session| FeedEvent::Revoked { session: *session })
     }
 
-    /// Maps `key` to its planned session. The value of the initial attribute identifies the operation that
-    /// created the session.
+    /// Records which of the plan's sessions has the session key `key`. The session is identified by its
+    /// `INITIAL_ATTRIBUTE` in `changed`, whose value names the operation that created the session.
     fn register_session(&mut self, key: [u8; 16], changed: &Changed) {
         let initial_attribute = changed.attributes.iter().find(|change| change.name == INITIAL_ATTRIBUTE);
         let number =

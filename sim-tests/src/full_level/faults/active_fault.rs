@@ -8,19 +8,20 @@ use super::{address_change, disk, drain, fencing, membership, network, power, re
 use crate::plan::{Fault, NodeId};
 use crate::run::RunError;
 
-/// Whether a fault is still active after a tick.
+/// Whether a fault is still active after a simulation step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum FaultProgress {
     Active,
     Finished,
 }
 
-/// An injected fault, which is advanced on every tick until it finishes.
+/// An injected fault. The simulator calls `advance` in every simulation step until the fault finishes.
 pub(super) trait ActiveFault {
     /// Returns whether the fault has had an effect so far.
     fn has_had_effect(&self, world: &World) -> bool;
 
-    /// Advances the fault by one tick. `ending` is true once the fault's planned duration has elapsed.
+    /// Does the fault's work for one simulation step. `ending` is true once the fault's planned duration has
+    /// elapsed.
     ///
     /// # Errors
     /// Returns an error if the simulation cannot continue.
@@ -98,8 +99,8 @@ pub(super) fn inject(
 }
 
 impl World {
-    /// Claims a node for exclusive use by one fault. Returns `None` if the node is not running or is already
-    /// claimed.
+    /// Reserves a node for the exclusive use of one fault. Returns `None` if the node is not running or is
+    /// already reserved.
     pub(super) fn claim_node(&mut self, id: NodeId) -> Option<Arc<SimNode>> {
         let node = self.node(id).filter(|node| node.is_running())?;
         self.claimed_nodes.insert(id).then_some(node)

@@ -79,8 +79,8 @@ fn inject_bit_flip(world: &mut World, fault_index: usize, node: NodeId) -> Maybe
     power_loss
 }
 
-/// Copies a node's disk now, and restarts the node from that copy when the fault ends. `preserved_tree` keeps
-/// its latest content instead.
+/// Copies a node's disk now, and restarts the node from that copy when the fault ends. If `preserved_tree` is
+/// set, that part of the store is not rolled back.
 fn inject_disk_rollback(
     world: &mut World,
     fault_index: usize,

@@ -39,22 +39,25 @@ fn request_state_change(world: &World, replica: ReplicaId, state: MemberState) -
 struct DrainFault {
     node: Arc<SimNode>,
     replica: ReplicaId,
-    /// Whether to remove the node after its handover, instead of reactivating it.
+    /// Whether to remove the node from the cluster once it has handed over its partitions. Otherwise it is
+    /// reactivated when the fault ends.
     remove_after: bool,
     has_handed_over: bool,
     step: DrainStep,
 }
 
 enum DrainStep {
-    /// Waiting for the drain change with this sequence number to complete.
+    /// Waiting for the membership change that starts the drain. The value is the change's sequence number.
     Drain(u64),
-    /// Waiting for the handover, which started at this time in microseconds.
+    /// Waiting for the node to hand over its partitions. The value is the time at which the wait began, in
+    /// microseconds.
     Handover(u64),
-    /// Waiting for the reactivation with this sequence number to complete, and for the node to be ready.
+    /// Waiting for the membership change that reactivates the node, and for the node to be ready. The value
+    /// is the change's sequence number.
     Reactivation(u64),
-    /// Waiting for the removal with this sequence number to complete.
+    /// Waiting for the membership change that removes the node. The value is the change's sequence number.
     Removal(u64),
-    /// Waiting for the node to exit, until this deadline in microseconds.
+    /// Waiting for the removed node to exit. The value is the deadline, in microseconds.
     Exit(u64),
 }
 

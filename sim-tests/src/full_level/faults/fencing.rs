@@ -14,7 +14,8 @@ use crate::plan::{Fault, NodeId};
 use crate::record::{DiskLoss, NodeState, RunEvent};
 use crate::run::RunError;
 
-/// How long the cluster may take to reject a node that can reach it.
+/// How long the cluster may take to reject a node that must not be a member. The timeout restarts while a
+/// network fault affects the node.
 const REJECTION_TIMEOUT_US: u64 = 20_000_000;
 
 pub(super) fn inject(
@@ -67,7 +68,7 @@ pub(super) fn inject(
     })
 }
 
-/// Tracks a newly added node that the cluster must reject permanently.
+/// Returns a fault that checks that the cluster permanently rejects the newly added `node`.
 fn expect_rejection(world: &mut World, node: NodeId) -> MaybeActiveFault {
     world.claimed_nodes.insert(node);
     world.blackboard.state.lock().non_members.insert(node);
@@ -76,22 +77,26 @@ fn expect_rejection(world: &mut World, node: NodeId) -> MaybeActiveFault {
     Some(Box::new(fencing_fault))
 }
 
-/// What happens to the rejected node when the fault ends.
+/// What happens, at the end of a fencing fault, to the node that the cluster rejected.
 enum RejectedNodeOutcome {
     StayRemoved,
-    /// An operator removes the node's old replica, and the node then joins as a new one.
+    /// An operator removes the node's old replica ID from the cluster, and the node then joins with a new
+    /// replica ID.
     Rejoin {
         removal: Change,
         removal_sequence: Option<u64>,
     },
 }
 
-/// A fault that runs a node that the cluster must reject, and records a fencing failure if the node serves.
+/// A fault that starts a node that must not be a member, such as one with a cloned disk. Records a violation
+/// if the cluster lets the node serve requests.
 struct FencingFault {
     node: Arc<SimNode>,
-    /// The removal that must complete before the node tries to return.
+    /// The node's removal from the cluster, while that is still in progress. Afterward, the node restarts and
+    /// tries to return.
     pending_removal: Option<NodeRemoval>,
-    /// The start of the rejection timeout: when the node started, or when a network fault last affected it.
+    /// The time from which `NODE_REJECTION_TIMEOUT_US` counts: when the node started, or when a network fault
+    /// last affected it.
     timeout_start_us: Option<u64>,
     was_rejected: bool,
     was_admitted: bool,
@@ -127,8 +132,8 @@ impl FencingFault {
         }
     }
 
-    /// Removes the node's old replica, and restarts the node as a new member. Returns `true` once the node is
-    /// ready.
+    /// Performs the next step of rejoining: removes the node's old replica, and then restarts the node as a
+    /// new member. Returns `true` once the node is ready.
     fn advance_rejoin(&mut self, world: &mut World) -> bool {
         let RejectedNodeOutcome::Rejoin { removal, removal_sequence } = &mut self.outcome else {
             return true;

@@ -13,7 +13,7 @@ use crate::plan::{Fault, NodeId};
 use crate::record::{DiskLoss, NodeState, RunEvent};
 use crate::run::RunError;
 
-/// How long a node drains before it is removed.
+/// How long a node may hand over its partitions before it is removed from the cluster.
 const DRAIN_US: u64 = 4_000_000;
 /// How long a removed node may take to exit.
 const EXIT_TIMEOUT_US: u64 = 10_000_000;
@@ -71,19 +71,20 @@ pub(super) struct NodeRemoval {
 }
 
 enum RemovalStep {
-    /// Waiting for the drain change with this sequence number to complete.
+    /// Waiting for the membership change that starts the drain. The value is the change's sequence number.
     Drain(u64),
-    /// Letting the node hand over its partitions, until this time in microseconds.
+    /// Giving the node time to hand over its partitions. The value is the end of that period, in
+    /// microseconds.
     Handover(u64),
-    /// Waiting for the removal with this sequence number to complete.
+    /// Waiting for the membership change that removes the node. The value is the change's sequence number.
     Removal(u64),
-    /// Waiting for the node to exit, until this deadline in microseconds.
+    /// Waiting for the removed node to exit. The value is the deadline, in microseconds.
     Exit(u64),
 }
 
 impl NodeRemoval {
-    /// Starts removing a node. Returns `None` if the node cannot be claimed or its region has no other ready
-    /// node.
+    /// Starts removing a node from the cluster. Returns `None` if the node is not running, another fault has
+    /// reserved it, or its region has no other ready node.
     pub(super) fn start(world: &mut World, node: NodeId) -> Option<Self> {
         let (node, replica) = claim_removable_node(world, node)?;
         let change = Change::SetState { replica, state: MemberState::Draining };
@@ -91,8 +92,8 @@ impl NodeRemoval {
         Some(Self { node, replica, step })
     }
 
-    /// Advances the removal by one tick. Returns `true` once the node has been removed, and has exited or
-    /// timed out.
+    /// Moves the removal to its next step if the current step is complete. Returns `true` once the node has
+    /// been removed, and has either exited or missed its exit deadline.
     pub(super) fn tick(&mut self, world: &mut World) -> bool {
         let now_us = world.now_us();
         let changes_completed = world.blackboard.state.lock().changes_completed;
@@ -116,8 +117,8 @@ impl NodeRemoval {
     }
 }
 
-/// Claims a running node if its region has another ready, unclaimed node. Returns the node and its replica
-/// ID.
+/// Reserves a running node for a fault that will remove it, and returns the node and its replica ID. Returns
+/// `None` unless the region has another ready node that no fault has reserved.
 pub(super) fn claim_removable_node(world: &mut World, node: NodeId) -> Option<(Arc<SimNode>, ReplicaId)> {
     let region = world.node(node)?.region;
     let others = world.nodes_in_region(region).into_iter().filter(|other| {
@@ -172,7 +173,7 @@ fn inject_node_replacement(world: &mut World, node: NodeId) -> MaybeActiveFault 
 
 struct ReplaceNodeFault {
     node: Arc<SimNode>,
-    /// The sequence number of the change that removes the old replica.
+    /// The sequence number of the membership change that removes the node's old replica.
     removal_sequence: u64,
     is_started: bool,
 }
@@ -236,7 +237,8 @@ struct RegionLostFault {
     lost_nodes: Vec<Arc<SimNode>>,
     replicas: Vec<ReplicaId>,
     region: usize,
-    /// The sequence number of the last removal, once the removals have been requested.
+    /// The sequence number of the last membership change that removes a lost node. It is `None` until the
+    /// removals have been requested.
     removal_sequence: Option<u64>,
     replacements: Option<AddNodesFault>,
 }

@@ -29,7 +29,8 @@ struct RunningFault {
     class: FaultClass,
     end_us: u64,
     is_observed: bool,
-    /// Whether the fault's time is over. The fault can need more ticks to clean up.
+    /// Whether the fault's planned duration has elapsed. The fault may still need more simulation steps to
+    /// clean up.
     is_ending: bool,
     handler: Box<dyn ActiveFault>,
 }
@@ -41,8 +42,8 @@ impl FaultScheduler {
         Self { pending: planned.into(), active: Vec::new() }
     }
 
-    /// Starts the faults that are due, records their effects, and advances or ends the active ones.
-    /// `chaos_start_us` is the origin of the plan's times.
+    /// Starts the faults that are due, records their effects, and advances or ends the active ones. The
+    /// plan's times count from `chaos_start_us`.
     pub(super) fn tick(&mut self, world: &mut World, chaos_start_us: u64) -> Result<(), RunError> {
         let now_us = world.now_us();
         while let Some((_, next)) =
@@ -97,7 +98,7 @@ impl FaultScheduler {
         Ok(())
     }
 
-    /// Tells all active faults to end, and cancels those that have not started.
+    /// Makes all active faults begin to end, and cancels the faults that have not started.
     pub(super) fn end_all(&mut self, world: &World) {
         self.pending.clear();
         self.active.iter_mut().for_each(|running| running.end_us = world.now_us());

@@ -94,8 +94,8 @@ fn inject_link_effect(
     passive_fault()
 }
 
-/// Returns a fault with no logic of its own. The fault layer reports when it affects a message, and the
-/// scheduler clears it at the end.
+/// Returns a placeholder for a fault that the `NetworkFaultLayer` implements. That layer reports when the
+/// fault affects a message, and the `FaultScheduler` clears the fault when it ends.
 fn passive_fault() -> MaybeActiveFault {
     Some(Box::new(SimpleFault { has_had_effect: |_: &World| false, on_end: |_: &mut World| {} }))
 }
@@ -111,7 +111,8 @@ fn host_ids(hosts_with_regions: &[(HostId, usize)]) -> Vec<HostId> {
     hosts_with_regions.iter().map(|(host, _)| *host).collect()
 }
 
-/// Splits the nodes' hosts into those in `left` and all others. The nodes in `excluded` are on neither side.
+/// Returns the hosts on the two sides of a network partition: those of the nodes in `left`, and those of all
+/// other nodes. The nodes in `excluded` are on neither side.
 fn split_hosts(world: &World, left: &[NodeId], excluded: &[NodeId]) -> (Vec<HostId>, Vec<HostId>) {
     let nodes = world.nodes();
     let (left, right): (Vec<_>, Vec<_>) =

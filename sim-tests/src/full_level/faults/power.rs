@@ -13,7 +13,8 @@ use crate::plan::{Fault, NodeId};
 use crate::record::NodeState;
 use crate::run::RunError;
 
-/// How long a rolling restart waits for each node.
+/// How long a rolling restart waits for one node to stop and become ready again, before it continues with the
+/// next node.
 const RESTART_TIMEOUT_US: u64 = 30_000_000;
 
 pub(super) fn inject(world: &mut World, fault_index: usize, fault: &Fault) -> MaybeActiveFault {
@@ -85,7 +86,8 @@ fn inject_clock_step(world: &World, node: NodeId, by_ms: i64) -> MaybeActiveFaul
     }))
 }
 
-/// Cuts the power of nodes that the caller has claimed. They restart when the fault ends.
+/// Cuts the power of `nodes`, which the caller must have reserved for this fault. The nodes restart when the
+/// fault ends.
 pub(super) fn inject_power_loss(
     world: &mut World,
     nodes: Vec<Arc<SimNode>>,
@@ -123,8 +125,8 @@ fn inject_pause(world: &mut World, fault_index: usize, node: NodeId) -> MaybeAct
 /// Restarts all members gracefully, one at a time.
 struct RollingRestartFault {
     remaining_nodes: Vec<NodeId>,
-    /// The node being restarted, its start count before the restart, and when its shutdown was requested in
-    /// microseconds.
+    /// The restart in progress: the node, its `start_count` before the restart, and the time of the shutdown
+    /// request in microseconds.
     current_restart: Option<(Arc<SimNode>, u32, u64)>,
     restarted_count: u32,
 }

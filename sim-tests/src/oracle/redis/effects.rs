@@ -1,21 +1,22 @@
 //! Derives what a Redis request wrote and what its reply reveals, for each slot of its key.
 //!
-//! A slot is the unit of conflict: a string, a hash field, a set member or one key of a pair.
+//! A slot is a part of a key on which writes can conflict: a string value, a hash field, a set member, or one
+//! of two keys that are written together.
 
 use super::Operation;
 use crate::plan::redis::{Command, KeyKind, SLOT_COUNT};
 use crate::record::RedisReply;
 
-/// The value of a slot, identified by the ID of the request that wrote it. `None` means that the slot is
-/// absent.
+/// The value of a string, hash field or set member (a slot), represented by the ID of the request that wrote
+/// it. `None` means that there is no value.
 pub(crate) type SlotValue = Option<usize>;
 
-/// The information that a reply reveals about a slot's value.
+/// What a Redis reply reveals about the value of one string, hash field or set member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ObservedValue {
     Exactly(SlotValue),
     Present,
-    /// The slot is absent, or was written by a request other than the one with this ID.
+    /// The value is absent, or was written by a request other than the one with this ID.
     NotWrittenBy(usize),
 }
 
@@ -37,7 +38,8 @@ fn slots(kind: KeyKind) -> std::ops::Range<u8> {
     }
 }
 
-/// Returns the slot values that an operation wrote, or that it may have written if it failed.
+/// Returns the values that a Redis operation wrote, each with the number of its slot (string, hash field or
+/// set member). For a failed operation, returns what it may have written.
 pub(super) fn written_slots(operation: &Operation) -> Vec<(u8, SlotValue)> {
     let own_value = Some(operation.request.id);
     let write_all_slots = |value| slots(operation.request.key.kind).map(|slot| (slot, value)).collect();
@@ -52,8 +54,8 @@ pub(super) fn written_slots(operation: &Operation) -> Vec<(u8, SlotValue)> {
     }
 }
 
-/// Returns the slot values that an acknowledged operation observed before it wrote. Returns `None` if Redis
-/// never gives such a reply to the command.
+/// Returns what an acknowledged operation's reply reveals about each slot (string, hash field or set member)
+/// before the operation's own write. Returns `None` if Redis never gives such a reply to the command.
 pub(super) fn observed_slots(
     operation: &Operation,
     others: &[&Operation],

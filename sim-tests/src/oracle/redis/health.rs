@@ -1,7 +1,8 @@
 //! Determines when the guarantees for Redis clients apply to a region.
 //!
-//! A region must behave like a single Redis server. It is exempt only while its nodes cannot reach each
-//! other, one of its clocks is out of bounds, or every replica of some partition may be down or behind.
+//! A region must normally behave like a single Redis server. It is exempt from this guarantee only while its
+//! nodes cannot reach each other, one of its clocks is too far off, or every replica of some partition may be
+//! down or behind.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +12,7 @@ use crate::record::{DiskLoss, NodeState, RunEvent};
 
 /// How long links may take to reconnect after a network fault ends.
 const RECONNECT_US: u64 = 10_000_000;
-/// How long a corrected clock may take to be trusted again.
+/// How long after its clock is corrected a node may take to trust the clock again.
 const CLOCK_RECOVERY_US: u64 = 2_000_000;
 /// How long a ready node may still lack the writes that it missed while it was down or paused.
 const CATCH_UP_US: u64 = 3_000_000;
@@ -23,11 +24,11 @@ const IN_FLIGHT_US: u64 = 20_000;
 enum Impairment {
     /// The region's nodes may be unable to reach each other, or the whole region is lost.
     InternalPartition,
-    /// A clock in the region is off from true time by more than half of the permitted offset.
+    /// A clock in the region is wrong by more than half of `clock_offset_ms_max`.
     ClockSkew,
-    /// This node is down, paused or not ready.
+    /// The given node is down, paused or not ready.
     Outage(NodeId),
-    /// This node may lack some writes. `None` stands for a node that is joining.
+    /// The given node may lack some writes. `None` means a node that is joining the region.
     IncompleteReplica(Option<NodeId>),
     /// Commands may be slow or rejected.
     Busy,
@@ -66,7 +67,8 @@ struct RegionHealth {
     exempt_periods: Vec<TimeSpan>,
 }
 
-/// The impairments and exempt periods of every region over a whole run.
+/// For every region, the periods in which faults degraded it, and those in which it did not have to behave
+/// like a single Redis server.
 pub(crate) struct ClusterHealth {
     regions: Vec<RegionHealth>,
     faults: Vec<(FaultClass, TimeSpan)>,
@@ -148,7 +150,8 @@ impl ClusterHealth {
             })
     }
 
-    /// Returns whether the clocks of all regions were within bounds between `from_us` and `until_us`.
+    /// Returns whether no clock in any region was wrong by more than half of `clock_offset_ms_max` between
+    /// `from_us` and `until_us`.
     pub(crate) fn were_clocks_healthy(&self, from_us: u64, until_us: u64) -> bool {
         let mut impairments = self.regions.iter().flat_map(|region| &region.impairments);
         !impairments.any(|(impairment, span)| {
@@ -165,8 +168,8 @@ impl ClusterHealth {
 }
 
 impl RegionHealth {
-    /// Records the impairment, if any, that a fault causes in this region. `index` is the region's index in
-    /// the plan.
+    /// Records how the fault `planned` degrades this region during `span`, if it does. `index` is this
+    /// region's index in the plan.
     fn add_fault(&mut self, index: usize, planned: &PlannedFault, span: TimeSpan, plan: &Plan) {
         let is_this_region = |region: &u16| usize::from(*region) == index;
         let has_node = |node: &NodeId| self.nodes.contains(node);
@@ -226,8 +229,8 @@ impl RegionHealth {
         }
     }
 
-    /// Returns whether a network partition has nodes of this region on both sides. Added nodes are never in
-    /// `left`.
+    /// Returns whether the network partition that separates `left` from all other nodes has nodes of this
+    /// region on both sides. Nodes that joined during the run are never in `left`.
     fn is_split_by(&self, left: &[NodeId], bridge: Option<NodeId>) -> bool {
         let is_right = |node: &NodeId| !left.contains(node) && Some(*node) != bridge;
         self.nodes.iter().any(|node| left.contains(node))

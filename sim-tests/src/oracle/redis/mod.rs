@@ -15,14 +15,16 @@ use crate::plan::NodeId;
 use crate::plan::redis::{Command, Key};
 use crate::record::{Phase, RedisCounts, RedisReply, RedisRequest, RunEvent};
 
-/// A point in time during a run. Many events share the same tick, so `sequence` determines their order.
+/// A point in time during a run. Many events have the same simulated time, so `event_sequence_number`
+/// determines their order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Moment {
     sequence: u64,
     pub(crate) at_us: u64,
 }
 
-/// The end time of a request that failed or got no reply. Such a request may take effect at any later time.
+/// A time that is later than every event of a run. It is the end time of requests that failed or got no
+/// reply, because they may take effect at any later time.
 // Half of the range leaves room to add durations without overflow.
 const NEVER: Moment = Moment { sequence: u64::MAX, at_us: u64::MAX / 2 };
 
@@ -31,7 +33,7 @@ const NEVER: Moment = Moment { sequence: u64::MAX, at_us: u64::MAX / 2 };
 pub(crate) struct Operation {
     pub(crate) request: RedisRequest,
     pub(crate) start: Moment,
-    /// The time at which the request was acknowledged, or `NEVER` if it was not.
+    /// The time at which the request got a successful reply, or `END_OF_TIME` if it got none.
     pub(crate) end: Moment,
     /// The time at which the client got a reply or stopped waiting, in microseconds.
     pub(crate) returned_us: u64,
@@ -49,13 +51,13 @@ impl Operation {
         matches!(self.request.command, Command::Read | Command::Watch)
     }
 
-    /// Returns whether the command may delete the key, which starts a new generation.
+    /// Returns whether the command may delete its key.
     pub(crate) fn is_delete(&self) -> bool {
         matches!(self.request.command, Command::Delete | Command::GetDel | Command::ReleaseLock(_))
     }
 
-    /// Returns whether this operation is known to have taken effect before `later`, an operation on the same
-    /// key.
+    /// Returns whether this operation is known to have taken effect before `later`. Both operations must be
+    /// on the same key.
     pub(crate) fn precedes(&self, later: &Self) -> bool {
         // Commands on one key in one connection run in order, even if the client pipelines them.
         let is_ahead_in_pipeline =
@@ -83,8 +85,8 @@ pub(crate) struct RedisHistory {
     operations: BTreeMap<usize, Operation>,
     /// The fault, node state and disk loss events, each with its time in microseconds.
     events: Vec<(u64, RunEvent)>,
-    /// The time at which each node first reported that no rebalancing was in progress, after the chaos phase
-    /// started.
+    /// For each node, the first time after cluster startup at which it reported that no rebalancing was in
+    /// progress.
     layout_ready_us: BTreeMap<NodeId, u64>,
     event_sequence: u64,
     has_chaos_started: bool,

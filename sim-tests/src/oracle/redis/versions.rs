@@ -13,24 +13,24 @@ use crate::record::RedisReply;
 /// How long a node may keep processing a pipeline after its client has stopped waiting.
 const REQUEST_US_MAX: u64 = 30_000_000;
 
-/// An operation's write to one slot.
+/// A Redis operation's write to one slot, which is a string, a hash field or a set member.
 struct SlotWrite<'a> {
     operation: &'a Operation,
     slot: u8,
     value: SlotValue,
-    /// Whether the write certainly took effect: it was acknowledged, was not a no-op, and no logout rule may
-    /// have discarded it.
+    /// Whether the write certainly took effect: it was acknowledged, was not a no-op, and cannot have been
+    /// discarded as a stale save after a logout.
     is_certain: bool,
 }
 
-/// The information that one operation's reply reveals about one slot.
+/// What one Redis reply reveals about one slot, which is a string, a hash field or a set member.
 pub(crate) struct SlotObservation<'a> {
     pub(crate) operation: &'a Operation,
     pub(crate) slot: u8,
     pub(crate) observed: ObservedValue,
 }
 
-/// All operations on one key, with the writes and observations derived from them.
+/// All Redis operations on one key, together with what each wrote and what its reply revealed.
 pub(crate) struct KeyHistory<'a> {
     pub(crate) key: Key,
     /// The operations on the key, in the order in which they were sent.
@@ -89,15 +89,16 @@ impl<'a> KeyHistory<'a> {
         self.operations.iter().copied().filter(|operation| operation.is_delete())
     }
 
-    /// Returns the connection's previous operation on this key, if that operation was a read.
+    /// Returns the operation on this key that came immediately before `operation` on the same connection, if
+    /// it was a read.
     pub(crate) fn preceding_read(&self, operation: &Operation) -> Option<&'a Operation> {
         self.earlier_on_connection(operation).last().filter(|previous| previous.is_read())
     }
 
-    /// Returns the writes that may have produced an observed value. A `None` entry stands for the key's
-    /// initial absence.
+    /// Returns the writes that may have produced the observed value. A `None` entry means that the reply can
+    /// be explained by the key never having been written.
     ///
-    /// An empty result means that the observation violates the guarantees.
+    /// An empty result means that the reply violates the guarantees.
     pub(crate) fn possible_sources(&self, observation: &SlotObservation<'_>) -> Vec<Option<&'a Operation>> {
         let reader = observation.operation;
         let writes = || {
@@ -126,7 +127,8 @@ impl<'a> KeyHistory<'a> {
         sources
     }
 
-    /// Returns whether an operation certainly overwrote a slot.
+    /// Returns whether `operation` certainly overwrote the string, hash field or set member with the number
+    /// `slot`.
     pub(crate) fn overwrites(&self, operation: &Operation, slot: u8) -> bool {
         let is_from_operation = |write: &SlotWrite<'_>| write.operation.request.id == operation.request.id;
         self.writes.iter().any(|write| is_from_operation(write) && write.slot == slot && write.is_certain)
@@ -139,8 +141,8 @@ impl<'a> KeyHistory<'a> {
                 || reader.is_final && self.is_durable(write, reader))
     }
 
-    /// Returns whether the final reads ran, and neither expiry nor a timed-out write can have changed the key
-    /// during them.
+    /// Returns whether the key was read at the end of the run, and cannot have changed during those reads. A
+    /// TTL or a timed-out write could have changed it.
     pub(crate) fn is_stable_during_final_reads(&self) -> bool {
         let Some(first) = self.operations.iter().find(|operation| operation.is_final) else { return false };
         let may_still_run = |write: &Operation| {
@@ -151,13 +153,14 @@ impl<'a> KeyHistory<'a> {
         !self.operations.iter().any(|operation| operation.has_ttl() || may_still_run(operation))
     }
 
-    /// Returns the maximum difference between two healthy clocks, plus a margin for the simulation tick.
+    /// Returns the maximum difference between two healthy clocks, plus a margin for the limited resolution of
+    /// simulated time.
     pub(crate) fn clock_skew_us_max(&self) -> u64 {
         self.oracle.plan().shape.clock_offset_ms_max * 1_000 + 20_000
     }
 
-    /// Returns whether some replica must have kept a write until `reader` ran. Either the region always had a
-    /// complete replica, or none of its nodes can have lost the write.
+    /// Returns whether some replica must have kept `write` until `reader` ran. That is the case if the region
+    /// always had a complete replica, or if no node that may store the write can have lost it.
     fn is_durable(&self, write: &Operation, reader: &Operation) -> bool {
         let region = write.request.region;
         let nodes = self.oracle.nodes();
@@ -193,7 +196,8 @@ impl<'a> KeyHistory<'a> {
         self.health.acts_as_single_server(older.operation, newer.operation) || wins_by_timestamp()
     }
 
-    /// Returns whether `reader` may find a write's value live, and whether it may find the value expired.
+    /// Returns `(may_be_live, may_be_expired)` for the value of `write` at the time of `reader`, based on the
+    /// write's TTL.
     fn possible_ttl_states(&self, write: &Operation, reader: &Operation) -> (bool, bool) {
         let Some(ttl_us) = ttl_us(write) else { return (true, false) };
         if !self.health.were_clocks_healthy(write.start.at_us, reader.end.at_us) {
@@ -203,7 +207,8 @@ impl<'a> KeyHistory<'a> {
         (may_be_live, write.start.at_us + ttl_us <= reader.end.at_us + self.clock_skew_us_max())
     }
 
-    /// Returns whether the key's logout rule may have discarded a write as stale.
+    /// Returns whether a node may have discarded `write` to keep it from restoring a session that was logged
+    /// out.
     fn may_be_discarded(&self, write: &Operation) -> bool {
         let may_follow_delete = !write.is_delete() && self.deletes().any(|delete| !write.precedes(delete));
         match self.key.kind {

@@ -26,7 +26,7 @@ pub enum PartitionMode {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct PlannedFault {
-    /// The fault's start time, in milliseconds from the start of the chaos phase.
+    /// The fault's start time, in milliseconds after the workload and fault injection begin.
     pub at_ms: u64,
     /// The fault's duration, in milliseconds.
     pub lasts_ms: u64,
@@ -72,7 +72,7 @@ impl Fault {
         one_node!(self).copied()
     }
 
-    /// Returns a mutable reference to the node that [`Self::node`] returns.
+    /// Returns a mutable reference to the node that the fault targets, like [`Self::target_node`].
     pub fn node_mut(&mut self) -> Option<&mut NodeId> {
         one_node!(self)
     }

@@ -1,14 +1,16 @@
-//! The trait that supplies a fault's parameters, either randomly or from a drill file.
+//! The trait that supplies a fault's parameters, either randomly or from a drill, which is a TOML file that
+//! describes an outage.
 
 use std::ops::RangeInclusive;
 
 use super::PartitionMode;
 use crate::plan::NodeId;
 
-/// Supplies the parameters of one fault, in the order in which the fault table lists them.
+/// Supplies the parameters of one fault, in the order in which the `faults!` table lists them.
 ///
-/// A random plan generates the parameters, and a drill reads them from its file. In the methods, `field` is
-/// the parameter's name in a drill file. `random_range` bounds generated values, but a drill may exceed it.
+/// A random plan generates the parameters. A drill, which is an outage described in a TOML file, reads them
+/// from that file. In the methods, `field` is the parameter's name in the file. `random_range` bounds
+/// generated values, but not values from a file.
 pub(crate) trait FaultParameterSource {
     /// The error that is returned for a missing or invalid parameter.
     type Error;
@@ -32,14 +34,14 @@ pub(crate) trait FaultParameterSource {
         bridge: Option<NodeId>,
     ) -> Result<Vec<NodeId>, Self::Error>;
 
-    /// Returns the nodes that the fault targets, which may be all nodes.
+    /// Returns the nodes that the fault targets. The list may contain every node of the cluster.
     fn nodes(&mut self, field: &'static str) -> Result<Vec<NodeId>, Self::Error>;
 
     /// Returns how many of every 1,000 messages the fault affects.
     fn permille(&mut self, random_range: RangeInclusive<u64>) -> Result<u16, Self::Error>;
 
-    /// Returns the latency that the fault adds, in milliseconds. `example` appears in the error if a drill
-    /// omits the value.
+    /// Returns the latency that the fault adds, in milliseconds. `example` is a valid value, for the error
+    /// message if the parameter is missing.
     fn added_latency_ms(
         &mut self,
         example: &'static str,

@@ -3,7 +3,8 @@
 use super::FaultClass;
 use crate::plan::Level;
 
-/// The fault classes that the core level cannot simulate, each with the reason.
+/// The fault classes that cannot be injected when only the nodes' core logic is simulated, each with the
+/// reason.
 const UNSUPPORTED_AT_CORE_LEVEL: &[(FaultClass, &str)] = &[
     (FaultClass::WrongKey, "the service that checks a joining node's key is stubbed out"),
     (FaultClass::NodesMoved, "Raft is stubbed out, so it has no peer addresses"),
@@ -11,19 +12,19 @@ const UNSUPPORTED_AT_CORE_LEVEL: &[(FaultClass, &str)] = &[
     (FaultClass::Restore, "the export service is not simulated"),
 ];
 
-/// The fault classes that the full level cannot simulate, each with the reason.
+/// The fault classes that cannot be injected when whole nodes are simulated, each with the reason.
 pub const UNSUPPORTED_AT_FULL_LEVEL: &[(FaultClass, &str)] = &[
     (FaultClass::Duplicate, "nodes use TCP, which does not duplicate messages"),
     (FaultClass::Reorder, "nodes use TCP, which does not reorder messages within a connection"),
     (FaultClass::Poison, "every peer runs the production code, which sends no invalid entries"),
 ];
 
-/// Returns the fault classes that a level can simulate.
+/// Returns the fault classes that the simulation level `level` can inject.
 pub fn supported_fault_classes(level: Level) -> impl Iterator<Item = FaultClass> {
     FaultClass::ALL.iter().copied().filter(move |class| is_fault_supported(level, *class))
 }
 
-/// Returns whether a level can simulate a fault class.
+/// Returns whether the simulation level `level` can inject faults of this class.
 #[must_use]
 pub fn is_fault_supported(level: Level, class: FaultClass) -> bool {
     let unsupported = match level {

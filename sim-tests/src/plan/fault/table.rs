@@ -1,6 +1,6 @@
 //! The fault table, which defines the name, effect and parameters of every fault class.
 //!
-//! Both random plans and handwritten drills use this table.
+//! Both random plans and drills (outages described in TOML files) use this table.
 
 use serde::{Deserialize, Serialize};
 
@@ -33,9 +33,11 @@ macro_rules! faults {
             ),*
         }
 
-        /// The kind of a fault, without its parameters. Coverage is counted per class.
+        /// The kind of a fault, without its parameters. Run summaries report which classes were injected and
+        /// had an effect.
         ///
-        /// Add new classes at the end, because the order affects generated plans and trace hashes.
+        /// Add new classes at the end, because reordering them changes the plan and the trace hash that a
+        /// seed produces.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
         pub enum FaultClass {
             $( $(#[$meaning])* #[serde(rename = $kind)] $class ),*
@@ -51,7 +53,8 @@ macro_rules! faults {
                 match self { $(Self::$class => $name),* }
             }
 
-            /// Returns the class's name as it is written in plans and drill files.
+            /// Returns the class's name as it is written in JSON plans and TOML drill files, such as
+            /// `power_loss`.
             pub(crate) fn kind(self) -> &'static str {
                 match self { $(Self::$class => $kind),* }
             }
@@ -227,7 +230,8 @@ faults! {
         /// The node to remove.
         node: NodeId = node("node"),
     };
-    /// A node is drained, and becomes active again when the fault ends.
+    /// A node is drained, which moves all of its partitions to other nodes. It becomes active again when the
+    /// fault ends.
     DrainNode "drain_node" "node drained" {
         /// The node to drain.
         node: NodeId = node("node"),
@@ -264,9 +268,10 @@ faults! {
         /// The node that is restored from the backup.
         node: NodeId = node("node"),
     };
-    /// A peer sends log entries that are malformed, are too large or have a forged origin.
+    /// A peer sends replication log entries that are malformed, are too large, or name the wrong node as
+    /// their writer.
     Poison "poison" "poison" {
-        /// The node whose link carries the invalid entries.
+        /// The node that receives the invalid entries.
         node: NodeId = node("node"),
     };
     /// All nodes are restarted gracefully, one at a time.
@@ -276,7 +281,7 @@ faults! {
         /// The index of the region whose nodes receive the load.
         region: u16 = region(),
     };
-    /// A node with the wrong cluster key tries to join.
+    /// A node that has another cluster's secret key tries to join.
     WrongKey "wrong_key" "wrong key" {
         /// The index of the region that the node tries to join.
         region: u16 = region(),
@@ -288,7 +293,7 @@ faults! {
     };
     /// All nodes of an availability zone lose power. A plan with this fault has three zones in each region.
     ZoneLoss "zone_loss" "zone loss" {
-        /// Any node in the zone that loses power.
+        /// Identifies the availability zone that loses power, by naming any one of its nodes.
         node: NodeId = node("node"),
     };
     /// A node restarts from a snapshot of its whole disk that was taken when the fault started. The snapshot

@@ -51,7 +51,7 @@ impl FaultParameterSource for RandomParameters<'_> {
         Ok(NodeId((from.0 + distance) % nodes))
     }
 
-    /// Picks a random side that has at least one node, and leaves at least one for the other side.
+    /// Picks the nodes on one side of a network partition at random. Each side gets at least one node.
     fn partition_side(&mut self, _: &'static str, bridge: Option<NodeId>) -> Result<Vec<NodeId>, Infallible> {
         let others: Vec<NodeId> = self.all_nodes().filter(|node| Some(*node) != bridge).collect();
         let mut side: Vec<NodeId> = others.iter().copied().filter(|_| self.rng.chance(50)).collect();

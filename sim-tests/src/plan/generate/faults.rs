@@ -7,13 +7,13 @@ use super::rng::PlanRng;
 
 const DURATION_MS_MIN: u64 = 200;
 
-/// The fault classes that are used to fill up a plan. They need no exclusive use of a node, and have no limit
-/// per plan.
+/// The fault classes that are added if a plan has too few faults. They can always be added, because they need
+/// no exclusive use of a node and have no limit per plan.
 const FALLBACK_CLASSES: &[FaultClass] =
     &[FaultClass::OneWay, FaultClass::Clog, FaultClass::Delay, FaultClass::SlowDisk, FaultClass::ClockDrift];
 
-/// The minimum duration of a node's isolation at boot, in milliseconds. It exceeds the time that a starting
-/// node waits to hear its peers' clocks.
+/// The minimum time for which a node that restarts with a wrong clock is isolated from its peers, in
+/// milliseconds. It exceeds the time that a starting node waits to compare its clock with theirs.
 const ISOLATION_MS_MIN: u64 = 6_000;
 
 pub(super) fn generate_faults(
@@ -54,8 +54,8 @@ pub(super) fn generate_faults(
     faults
 }
 
-/// For a long enough `BootClockBack` fault, returns a network partition that isolates the node from every
-/// peer that could reveal its wrong clock.
+/// Returns a network partition to accompany a `BootClockBack` fault, so that no peer can reveal the node's
+/// wrong clock. Returns `None` for other faults, and for faults shorter than `BOOT_ISOLATION_MS_MIN`.
 fn isolation_for_clock_fault(
     rng: &mut PlanRng,
     fault: &Fault,
@@ -91,8 +91,8 @@ fn is_rare(class: FaultClass) -> bool {
     )
 }
 
-/// Enables a random subset of the level's fault classes, and returns each class with its weight. A disabled
-/// class has weight 0.
+/// Picks the relative frequency (weight) of each fault class that `level` supports. A random subset of the
+/// classes gets weight 0, which disables them.
 fn pick_class_weights(rng: &mut PlanRng, level: Level) -> Vec<(FaultClass, u64)> {
     let enabled_percent = rng.pick_or(&[15, 30, 30, 60], 30);
     let enabled_percent = if level == Level::Full { enabled_percent.max(30) } else { enabled_percent };
@@ -112,7 +112,7 @@ fn pick_class_weights(rng: &mut PlanRng, level: Level) -> Vec<(FaultClass, u64)>
     classes
 }
 
-/// Picks a fault's start time and duration in milliseconds, so that it ends within the chaos phase.
+/// Picks a fault's start time and duration in milliseconds, so that the fault ends before `chaos_ms`.
 fn pick_timing(rng: &mut PlanRng, class: FaultClass, chaos_ms: u64) -> (u64, u64) {
     let lasts_ms = match class {
         FaultClass::LongOutage => rng.uniform(chaos_ms / 3, chaos_ms * 2 / 3),

@@ -1,4 +1,5 @@
-//! Generates a plan's client operations: session creates, a random request mix, logout races and bursts.
+//! Generates a plan's client operations: session creations, random requests, requests that race with a
+//! logout, and bursts of requests on one session.
 
 use super::super::{Action, ClusterShape, Consistency, Level, PlannedOperation, SessionId, TokenChoice};
 use super::request_mix::{RequestMix, pick_grace_ms};
@@ -49,14 +50,14 @@ pub(super) fn generate_operations(
     operations
 }
 
-/// Selects the regions and consistency levels of the requests in a burst.
+/// Selects the regions and consistency levels for a burst of requests on one session.
 #[derive(Clone, Copy)]
 enum BurstKind {
     /// All clients are in one region and use `LocalQuorum`.
     RegionalQuorum,
     /// Writers in one region use `LocalQuorum`, and readers in the other regions use `All`.
     CrossRegion,
-    /// All clients are in one region, and use the consistency levels of the plan's request mix.
+    /// All clients are in one region, and each request has a randomly chosen consistency level.
     MixedConsistency,
 }
 
@@ -72,7 +73,8 @@ impl OperationGenerator<'_> {
         rng.uniform(0, latest_ms)
     }
 
-    /// Picks a time in the chaos phase at which to use a session that was created at `created_ms`.
+    /// Picks a time at which to use a session, between its creation at `created_ms` and the end of the
+    /// workload.
     fn pick_use_ms(&self, rng: &mut PlanRng, created_ms: u64) -> u64 {
         // Most creates complete within half a second.
         rng.uniform((created_ms + 500).min(self.chaos_ms - 1), self.chaos_ms - 1)
@@ -99,8 +101,8 @@ impl OperationGenerator<'_> {
         }
     }
 
-    /// Generates a logout or another write, plus requests from other clients that race with it within 15
-    /// milliseconds.
+    /// Generates a logout or another write to a session, plus competing requests from other clients that
+    /// start within 15 milliseconds of it.
     fn generate_race(&self, rng: &mut PlanRng, session: SessionId, created_ms: u64) -> Vec<PlannedOperation> {
         let at_ms = self.pick_use_ms(rng, created_ms);
         let member = 0;

@@ -7,12 +7,12 @@ use super::super::redis::{ClientTask, Command, Key, KeyKind, SLOT_COUNT, Schedul
 use super::super::{Fault, Level, Plan, PlannedFault};
 use super::rng::{PlanRng, RngStream};
 
-/// Scenarios with this prefix have Redis clients, as all random full-level plans do.
+/// A predefined scenario has Redis clients if its name starts with this prefix.
 const SCENARIO_PREFIX: &str = "redis-";
-/// The interval at which the workload switches to new keys. A fault that voids a guarantee for a key voids it
-/// for the rest of the run.
+/// The interval at which the workload switches to new keys. Fresh keys keep the checks effective, because a
+/// key that a fault has affected may be exempt from some checks for the rest of the run.
 const KEY_LIFETIME_MS: u64 = 12_000;
-/// The time window in which all writers of a burst start, in milliseconds.
+/// The time window within which the competing writers of one key start, in milliseconds.
 const BURST_MS: u64 = 15;
 
 const KEY_KIND_WEIGHTS: &[(KeyKind, u64)] = &[
@@ -27,7 +27,7 @@ const KEY_KIND_WEIGHTS: &[(KeyKind, u64)] = &[
 /// Generates the Redis workload of a plan, sorted by start time.
 ///
 /// The workload is derived from the plan's seed, regions and faults. Each fault has its own random number
-/// generator, so a shrunk plan keeps the tasks around its remaining faults.
+/// generator, so removing one fault from a plan does not change the tasks around the other faults.
 #[must_use]
 pub fn generate_redis_tasks(plan: &Plan) -> Vec<ScheduledTask> {
     if !has_redis_workload(plan) {
@@ -60,7 +60,8 @@ impl<'a> TaskGenerator<'a> {
         Self { plan, rng, tasks: Vec::new() }
     }
 
-    /// Generates the bursts and logout races that run throughout the chaos phase, regardless of faults.
+    /// Generates the tasks that run throughout the workload, regardless of faults: competing writes to one
+    /// key, and logouts that race with saves.
     fn background_tasks(mut self) -> Vec<ScheduledTask> {
         let mut at_ms = 0;
         while at_ms < self.plan.chaos_ms {

@@ -1,4 +1,5 @@
-//! The request mix of a plan. Each seed favors different actions and request options.
+//! The probabilities with which a plan's clients choose actions and request options. Each random seed favors
+//! different ones.
 
 use super::super::{Action, Consistency, Durability, IdChoice, TokenChoice};
 use super::rng::PlanRng;
@@ -27,7 +28,7 @@ pub(super) struct RequestMix {
     token_weights: Vec<(TokenChoice, u64)>,
     retry_percent: u64,
     previous_id_percent: u64,
-    /// The number of distinct attributes, set members and principals that actions use.
+    /// The number of distinct names from which actions choose their attribute, set member or principal.
     name_count: u64,
 }
 
@@ -108,7 +109,8 @@ impl RequestMix {
     }
 }
 
-/// Picks a rotation's grace period: either none, as at a login, or long enough for in-flight requests.
+/// Picks how long a session's old ID stays valid after a rotation: either 0, as at a login, or long enough
+/// for in-flight requests.
 pub(super) fn pick_grace_ms(rng: &mut PlanRng) -> u32 {
     if rng.chance(50) { 0 } else { rng.log_uniform(200, 30_000) as u32 }
 }

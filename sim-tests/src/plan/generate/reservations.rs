@@ -1,12 +1,13 @@
 //! Tracks which nodes are reserved by planned faults, and for how long.
 //!
-//! At the full level, a fault has exclusive use of its nodes, and another fault that needs them at the same
-//! time does nothing. The generator skips faults with such a predictable conflict, so that most planned
-//! faults are actually injected.
+//! In full-level simulations, a fault has exclusive use of its nodes, so another fault that needs them at the
+//! same time does nothing. The generator skips faults with such a conflict, so that most planned faults are
+//! actually injected.
 
 use super::super::{ClusterShape, Fault, NodeId, PlannedFault};
 
-/// The nodes that the faults generated so far have reserved, each with a start and end time in milliseconds.
+/// The nodes that already generated faults need for their exclusive use. Each entry is a node, and the start
+/// and end of its reservation in milliseconds.
 #[derive(Default)]
 pub(super) struct NodeReservations(Vec<(NodeId, u64, u64)>);
 
@@ -38,7 +39,7 @@ fn span_ms(planned: &PlannedFault) -> (u64, u64) {
     (planned.at_ms, until_ms)
 }
 
-/// Returns the nodes that a fault needs exclusively, or at least needs to be running.
+/// Returns the nodes that must be running, and not in use by another fault, for `fault` to be injected.
 fn required_nodes(fault: &Fault, shape: &ClusterShape) -> Vec<NodeId> {
     match fault {
         // These faults leave the node running, and can overlap with other faults on it.

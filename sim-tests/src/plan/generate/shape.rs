@@ -60,7 +60,7 @@ pub(super) fn generate_shape(rng: &mut PlanRng, level: Level, chaos_ms: u64) -> 
     }
 }
 
-/// Shrinks the replication log to the minimum allowed size, so that an outage can outlast the log.
+/// Shrinks the replication log to the minimum allowed size, so that the log overflows during a node's outage.
 pub(super) fn shorten_log(shape: &mut ClusterShape) {
     shape.block_bytes_max = BLOCK_BYTES_MIN;
     shape.log_disk_bytes_max = 4 * BLOCK_BYTES_MIN as u64;

@@ -6,14 +6,15 @@
 use super::{PlanSource, Scenario};
 use crate::plan::Level;
 
-/// A stored plan that once violated an invariant, with the seed and level that reproduced the failure.
+/// A regression test: a stored simulation plan that once violated an invariant, with the seed and simulation
+/// level that reproduced the failure.
 #[derive(Clone, Copy, Debug)]
 pub struct Regression {
     /// The stored plan, with its name and a description of the bug.
     pub scenario: Scenario,
     /// The seed of the run that failed.
     pub seed: u64,
-    /// The simulation level of the run that failed.
+    /// Whether the run that failed simulated only the core logic or whole nodes.
     pub level: Level,
 }
 
@@ -30,7 +31,8 @@ impl Regression {
     }
 }
 
-/// All regression plans. `cargo test` runs each one with its original seed and level.
+/// All regression tests, each a stored simulation plan that once exposed a bug. `cargo test` runs each one
+/// with its original seed and simulation level.
 pub const REGRESSIONS: &[Regression] = &[
     Regression::from_json(
         "removal-by-a-wrong-clock",

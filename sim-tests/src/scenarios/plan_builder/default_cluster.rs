@@ -12,8 +12,8 @@ const NODES_PER_REGION: u16 = 3;
 const CLOCK_OFFSET_MS_MAX: u64 = 500;
 const HOUR_MS: u64 = 3_600_000;
 
-/// Returns a three-region cluster with random clock offsets. At the full level, regions have two nodes
-/// instead of three, because whole nodes are slow to simulate.
+/// Returns a three-region cluster with random clock offsets. Each region has three nodes, or two with
+/// `Level::Full`, because whole nodes are slow to simulate.
 pub(super) fn default_shape(rng: &mut StdRng, level: Level) -> ClusterShape {
     let nodes = match level {
         Level::Core => NODES_PER_REGION,

@@ -12,10 +12,12 @@ use crate::plan::{
     PartitionMode, Plan, PlannedFault, PlannedOperation, SessionId, TokenChoice,
 };
 
-/// The default duration of a scenario's chaos phase.
+/// The default duration, in seconds, of a scenario's chaos phase, in which clients send requests and faults
+/// are injected.
 const CHAOS_DURATION_S: u64 = 60;
 
-/// Builds a scenario's plan, using a seeded random number generator for its times and targets.
+/// Builds a scenario's simulation plan. A seeded random number generator chooses the times, nodes and regions
+/// of its faults and requests.
 pub(super) struct PlanBuilder {
     rng: StdRng,
     plan: Plan,
@@ -41,12 +43,13 @@ impl PlanBuilder {
         Self { rng, plan }
     }
 
-    /// Returns the cluster's shape and settings for modification.
+    /// Returns the simulated cluster's topology and settings for modification.
     pub(super) fn shape_mut(&mut self) -> &mut ClusterShape {
         &mut self.plan.shape
     }
 
-    /// Reduces the cluster to two regions. The first has `nodes` nodes, and the second has one.
+    /// Reduces the cluster to two regions. The first has `nodes` nodes and `replicas` replicas of each
+    /// partition. The second has a single node.
     pub(super) fn use_one_main_region(&mut self, nodes: u16, replicas: u32) {
         let shape = self.shape_mut();
         shape.regions.truncate(2);
@@ -56,7 +59,8 @@ impl PlanBuilder {
         shape.clock_offsets_ms.truncate(usize::from(nodes) + 1);
     }
 
-    /// Makes the replication logs so small that a returning node needs a state transfer.
+    /// Makes the replication logs so small that a node cannot catch up from them after an outage, and must
+    /// copy whole records from a peer instead.
     pub(super) fn use_short_logs(&mut self) {
         let shape = self.shape_mut();
         shape.block_bytes_max = 1 << 10;
@@ -89,12 +93,12 @@ impl PlanBuilder {
         (region + 1 + self.random_in_range(0..u64::from(regions) - 1) as u16) % regions
     }
 
-    /// Returns a random node from the initial cluster.
+    /// Returns a random node among those that the cluster starts with.
     pub(super) fn random_node(&mut self) -> NodeId {
         NodeId(self.random_in_range(0..u64::from(self.plan.shape.node_count())) as u16)
     }
 
-    /// Iterates over the initial nodes of a region.
+    /// Iterates over the nodes that `region` starts with.
     pub(super) fn nodes_in_region(&self, region: u16) -> impl Iterator<Item = NodeId> + '_ {
         self.plan
             .shape
@@ -115,7 +119,7 @@ impl PlanBuilder {
         nodes[self.random_in_range(0..nodes.len() as u64) as usize]
     }
 
-    /// Returns all initial nodes in random order.
+    /// Returns all nodes that the cluster starts with, in random order.
     pub(super) fn shuffled_nodes(&mut self) -> Vec<NodeId> {
         let mut nodes: Vec<NodeId> = self.plan.shape.nodes_with_regions().map(|(node, _)| node).collect();
         for last in (1..nodes.len()).rev() {
@@ -133,8 +137,8 @@ impl PlanBuilder {
         region + regions * self.random_in_range(0..u64::from(clients_in_region)) as u16
     }
 
-    /// Stalls the messages from a random node in `from_region` to a random node in `to_region`, between the
-    /// given times.
+    /// Delays all messages from a random node in `from_region` to a random node in `to_region`, from
+    /// `from_ms` until `until_ms`.
     pub(super) fn stall_random_link(
         &mut self,
         from_region: u16,
@@ -147,13 +151,13 @@ impl PlanBuilder {
         self.at_ms(from_ms).until_ms(until_ms).inject_fault(Fault::Clog { from, to });
     }
 
-    /// Starts a step at a random time within the given range of seconds.
+    /// Starts building a fault or request that begins at a random time within the range `seconds`.
     pub(super) fn at_random_s(&mut self, seconds: Range<u64>) -> StepBuilder<'_> {
         let at_ms = self.random_in_range(seconds.start * 1_000..seconds.end * 1_000);
         self.at_ms(at_ms)
     }
 
-    /// Starts a step at a fixed time, measured from the start of the chaos phase.
+    /// Starts building a fault or request that begins `at_ms` milliseconds after the workload starts.
     pub(super) fn at_ms(&mut self, at_ms: u64) -> StepBuilder<'_> {
         StepBuilder { builder: self, at_ms, duration_ms: 0 }
     }
@@ -166,7 +170,8 @@ impl PlanBuilder {
     }
 }
 
-/// A scenario step that has a start time. Its methods complete it as a fault or a request.
+/// A builder for one fault or request in a scenario. Its start time is already set, and a method such as
+/// `inject_fault` adds it to the plan.
 pub(super) struct StepBuilder<'a> {
     builder: &'a mut PlanBuilder,
     at_ms: u64,
@@ -174,26 +179,28 @@ pub(super) struct StepBuilder<'a> {
 }
 
 impl StepBuilder<'_> {
-    /// Sets the step's duration to a random value within the given range of seconds.
+    /// Sets the fault's duration to a random value within the range `seconds`.
     pub(super) fn for_random_s(mut self, seconds: Range<u64>) -> Self {
         self.duration_ms = self.builder.random_in_range(seconds.start * 1_000..seconds.end * 1_000);
         self
     }
 
-    /// Sets the step's duration so that it ends at `end_ms`.
+    /// Sets the fault's duration so that it ends at `end_ms`.
     pub(super) fn until_ms(mut self, end_ms: u64) -> Self {
         self.duration_ms = end_ms.saturating_sub(self.at_ms);
         self
     }
 
-    /// Adds a fault to the plan. The fault is shortened if it would outlast the chaos phase.
+    /// Adds a fault to the plan. The fault is shortened if necessary, so that it ends before the workload
+    /// does.
     pub(super) fn inject_fault(self, fault: Fault) {
         let remaining_ms = (self.builder.plan.chaos_ms - 1).saturating_sub(self.at_ms);
         let lasts_ms = self.duration_ms.min(remaining_ms);
         self.builder.plan.faults.push(PlannedFault { at_ms: self.at_ms, lasts_ms, fault });
     }
 
-    /// Adds a synced `LOCAL_ONE` request that carries the client's own causal token.
+    /// Adds a `LOCAL_ONE` request that is synced to disk before it returns. It carries the client's own
+    /// causal token, so it must observe everything that this client has already seen.
     pub(super) fn send_with_own_token(self, client: u16, session: SessionId, action: Action) {
         self.add_operation(client, session, action, |operation| {
             operation.durability = Durability::Synced;
@@ -202,7 +209,8 @@ impl StepBuilder<'_> {
         });
     }
 
-    /// Adds a request with the given consistency level and no causal token.
+    /// Adds a request with the given consistency level. It carries no causal token, so it does not wait for
+    /// earlier writes.
     pub(super) fn send_with_consistency(
         self,
         client: u16,
@@ -227,13 +235,14 @@ impl StepBuilder<'_> {
         });
     }
 
-    /// Adds a read that presents the session's previous ID instead of its newest one.
+    /// Adds a read that uses the session ID from before the latest ID rotation, instead of the newest ID.
     pub(super) fn read_with_previous_id(self, client: u16, session: SessionId) {
         self.add_operation(client, session, Action::Read, |operation| operation.shows = IdChoice::Before);
     }
 
-    /// Adds a request that presents the session's original ID, with the newest causal token that any client
-    /// has received.
+    /// Adds a request that uses the ID that the session was created with, even if it has been rotated since.
+    /// The request carries the newest causal token of any client, so the node must first catch up on the
+    /// rotations.
     pub(super) fn send_with_original_id(self, client: u16, session: SessionId, action: Action) {
         self.add_operation(client, session, action, |operation| {
             (operation.token, operation.shows) = (TokenChoice::Newest, IdChoice::First)

@@ -5,9 +5,10 @@ use crate::plan::{
     Action, Consistency, Durability, IdChoice, Level, PlannedOperation, SessionId, TokenChoice,
 };
 
-/// The time by which a scenario's initial sessions are created.
+/// A scenario's initial sessions are created within this many milliseconds of its start.
 const CREATION_WINDOW_MS: u64 = 2_000;
-/// The start of the background workload. The initial sessions should exist by then.
+/// The time at which a scenario's random background requests begin. Its initial sessions should exist by
+/// then.
 const WORKLOAD_START_MS: u64 = 4_000;
 const REQUEST_TIMEOUT_MS: u64 = 3_000;
 const ROTATION_GRACE_MS: u32 = 5_000;
@@ -21,8 +22,8 @@ impl PlanBuilder {
         self.create_session_at(client, at_ms)
     }
 
-    /// Adds random requests from all regions on a shared set of sessions, throughout the chaos phase. A few
-    /// of the requests are logouts.
+    /// Adds random requests from all regions to a shared set of sessions, spread over the time in which
+    /// faults are injected. A few of the requests are logouts.
     pub(in crate::scenarios) fn add_background_workload(&mut self) {
         let (sessions, request_count) = match self.plan.level {
             Level::Core => (12, 150),
@@ -38,7 +39,7 @@ impl PlanBuilder {
         }
     }
 
-    /// Like [`Self::create_session_in`], but in a random region.
+    /// Adds a session that a client in a random region creates at the start of the run.
     pub(in crate::scenarios) fn create_session_in_random_region(&mut self) -> SessionId {
         let region = self.random_region();
         self.create_session_in(region)

@@ -58,8 +58,8 @@ pub(super) async fn run(args: &BenchArgs, report: &mut Report) -> Result<(), Cli
     region.cluster.stop().await
 }
 
-/// Revokes a session on the first node, and returns the time from the acknowledgment until every other node
-/// rejects a read.
+/// Revokes a session on the first of `nodes`. Returns the time from that node's response until every other
+/// node rejects a read of the session.
 async fn measure_logout_lag(nodes: &[NodeClient], id: &SessionId) -> Result<Duration, CliError> {
     let failed = |status: tonic::Status| CliError::Failed(format!("a request failed: {}", status.message()));
     let namespace = NAMESPACE.to_owned();

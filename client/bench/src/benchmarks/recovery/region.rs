@@ -20,6 +20,7 @@ use crate::workload::{Measurement, Workload, Zipf};
 const BURST_CONCURRENCY: u32 = 640;
 const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(600);
 
+/// A single-region cluster with sessions, whose last node the recovery benchmarks stop and restart.
 pub(super) struct RecoveryFixture {
     pub(super) cluster: BenchCluster,
     pub(super) client: Client,
@@ -55,7 +56,8 @@ impl RecoveryFixture {
         self.cluster.local_cluster()?.stop_node(&self.last_node()?.name).await
     }
 
-    /// Restarts the last node and waits until it is ready, which means that it has caught up.
+    /// Restarts the cluster's last node and waits until it is ready, which means that it has received the
+    /// writes that it missed.
     pub(super) async fn restart_last_node(&self) -> Result<(), CliError> {
         let processes = self.cluster.local_cluster()?;
         let name = &self.last_node()?.name;

@@ -14,8 +14,8 @@ use crate::report::Report;
 use crate::sessions::NAMESPACE;
 use crate::tls;
 
-/// The number of sessions. The node writes all of them after each restart, which adds its new origin to their
-/// partitions' version vectors.
+/// The number of sessions that the node writes after each restart. A restarted node writes under a new
+/// identity, so these writes add an entry to their partitions' version vectors.
 const SESSION_COUNT: usize = 200;
 
 pub(super) async fn run(args: &BenchArgs, progress: &Progress, report: &mut Report) -> Result<(), CliError> {
@@ -48,8 +48,8 @@ async fn restart_and_write(region: &RecoveryFixture) -> Result<(), CliError> {
     write_sessions_on_last_node(region).await.map(drop)
 }
 
-/// Returns the mean causal token size in bytes, the gossip traffic in bytes per second, and the idle CPU
-/// percentage.
+/// Measures the three costs that restarts could increase. Returns the mean causal token size in bytes, an
+/// idle node's gossip traffic in bytes per second, and an idle node's CPU usage in percent.
 async fn measure_overheads(region: &RecoveryFixture) -> Result<[f64; 3], CliError> {
     let idle = IdleUsage::measure(&region.cluster).await?;
     Ok([write_sessions_on_last_node(region).await?, idle.gossip_bytes_per_s, idle.cpu_percent])

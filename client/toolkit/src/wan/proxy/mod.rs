@@ -16,8 +16,8 @@ use crate::host;
 
 /// The maximum number of bytes read from a socket at a time.
 const CHUNK_BYTES: usize = 16 * 1024;
-/// The maximum number of chunks in flight in one direction of a connection. Beyond that the sender waits, as
-/// with a full TCP window. 256 chunks of 16 KiB sustain 800 Mbit/s at 40 ms latency.
+/// The maximum number of data chunks in flight in one direction of a connection. At the limit, the sender
+/// waits, as it would with a full TCP window. 256 chunks of 16 KiB sustain 800 Mbit/s at 40 ms latency.
 const IN_FLIGHT_CHUNKS_MAX: usize = 256;
 
 /// A running TCP proxy. Dropping it closes the listener and all its connections.

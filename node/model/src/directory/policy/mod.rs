@@ -11,6 +11,7 @@ use std::sync::Arc;
 use crate::command::{Changes, Create};
 use crate::session::{Body, Dot, Key, Name, Register, Session, SessionLimits, Value, ValueKind};
 
+/// The label that distinguishes the keys of policy records from other keys in the global partition.
 const RECORD_KIND: &str = "policy";
 
 /// The action to take when a login would exceed a principal's session limit.
@@ -28,14 +29,15 @@ pub enum OnSessionsMax {
 pub struct Policy {
     /// The number of times that the policy's settings have been written.
     pub version: u64,
-    /// The time of the last namespace logout, in milliseconds since the Unix epoch. Sessions created before
-    /// it are invalid.
+    /// The time at which all sessions of the namespace were last logged out, in milliseconds since the Unix
+    /// epoch. Sessions created before that time are invalid.
     ///
-    /// This is not a setting: only [`Self::end_sessions`] changes it.
+    /// This is not a setting: only [`Self::namespace_logout_changes`] changes it.
     pub ended_before_ms: u64,
-    /// The default and maximum idle timeout, in milliseconds.
+    /// The idle timeout in milliseconds. It is both the default and the longest that a client may request.
     pub idle_timeout_ms: Option<u64>,
-    /// The default and maximum absolute timeout, in milliseconds.
+    /// The absolute timeout in milliseconds. It is both the default and the longest that a client may
+    /// request.
     pub absolute_timeout_ms: Option<u64>,
     /// The maximum number of attributes per session.
     pub attributes_max: Option<u64>,
@@ -106,7 +108,8 @@ const MINUTE_MS: u64 = 60_000;
 const HOUR_MS: u64 = 60 * MINUTE_MS;
 
 impl Policy {
-    /// The names of the presets, which follow the assurance levels of NIST SP 800-63B-4, section 2.
+    /// The names of the predefined policies, which follow the assurance levels of NIST SP 800-63B-4, section
+    /// 2.
     pub const PRESETS: &[&str] = &["aal1", "aal2", "aal3"];
 
     /// Derives the key of the record that stores a namespace's policy.
@@ -171,8 +174,8 @@ impl Policy {
         }
     }
 
-    /// Returns the time of the write `dot` in milliseconds since the Unix epoch, if that write was a
-    /// namespace logout.
+    /// If the write with the ID `dot` logged out the whole namespace, returns its time in milliseconds since
+    /// the Unix epoch.
     pub(super) fn namespace_logout_time_ms(body: &Body, dot: Dot) -> Option<u64> {
         let ended = body.attributes.get(ENDED_BEFORE_ATTRIBUTE)?;
         ended.writes().iter().find(|write| write.dot == dot).map(|write| write.hlc >> 16)
@@ -237,10 +240,11 @@ impl Policy {
         if self.on_sessions_max == Some(1) { OnSessionsMax::Refuse } else { OnSessionsMax::EndOldest }
     }
 
-    /// Returns when a session expires under this policy's timeouts, in milliseconds since the Unix epoch.
+    /// Returns when an existing session expires under this policy's timeouts, in milliseconds since the Unix
+    /// epoch.
     ///
-    /// Returns `None` if `tighten_at_once` is off or the policy sets no timeout. Only the session's own
-    /// timeouts apply in that case.
+    /// Returns `None` if the policy sets no timeout, or does not apply to existing sessions (see
+    /// `tighten_at_once`). Only the session's own timeouts apply in that case.
     #[must_use]
     pub fn tightened_deadline_ms(&self, created_ms: u64, last_seen_ms: u64) -> Option<u64> {
         if self.tighten_at_once != Some(1) {

@@ -21,7 +21,8 @@ use crate::session::{
     AuthBlock, Body, DecodeError, DecodeLimits, Dot, Key, Members, Session, Value, ValueKind, VersionVector,
 };
 
-/// The name of the set of global logout exemptions. Each member is a session key followed by a logout ID.
+/// The name of the set that lists the sessions that are exempt from a global logout. Each member is a session
+/// key followed by the logout's ID.
 const EXEMPTIONS_SET: &str = "kept";
 /// The reason recorded for a session that was ended to enforce the session limit.
 const SESSION_LIMIT_REASON: &[u8] = b"sessions_max";
@@ -33,10 +34,10 @@ const SESSIONS_SET: &str = "sessions";
 /// from the hashed record key.
 const NAME_ATTRIBUTE: &str = "principal";
 
-/// A principal's global logouts and session list, decoded from its records.
+/// The session list of a principal (a user or machine) and its global logouts, decoded from its records.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Principal {
-    /// The dots of each global logout, by logout ID.
+    /// For each global logout ID, the IDs of the writes that recorded the logout.
     logouts: BTreeMap<Bytes, VersionVector>,
     /// The sessions that are exempt from a global logout, as pairs of session key and logout ID.
     exemptions: BTreeSet<(Key, Bytes)>,
@@ -45,7 +46,7 @@ pub struct Principal {
     sessions: BTreeMap<Key, SessionListEntry>,
 }
 
-/// The way in which a session was ended through its principal's record.
+/// Why a principal's record marks one of its sessions as ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SessionEndCause {
     /// A global logout of the principal ended the session.
@@ -128,8 +129,8 @@ impl Principal {
             .for_each(|entry| self.add_entry(entry));
     }
 
-    /// Returns the principal's revocation vector, which covers all known global logouts. A new login stores a
-    /// copy of it.
+    /// Returns the version vector that covers all known global logouts of the principal. A new login stores a
+    /// copy, which shows that the login came after those logouts.
     #[must_use]
     pub fn epoch(&self) -> VersionVector {
         let mut epoch = VersionVector::new();
@@ -139,7 +140,7 @@ impl Principal {
         epoch
     }
 
-    /// Returns how the principal ended a session, or `None` if it has not ended the session.
+    /// Returns why the principal's records mark the session `key` as ended, or `None` if they do not.
     ///
     /// If `sessions_max` is above 0, only that many of the newest logins are valid.
     #[must_use]
@@ -153,8 +154,8 @@ impl Principal {
         self.end_cause_for_epoch(key, &auth.epoch_seen, sessions_max, now_ms)
     }
 
-    /// Like [`Self::end_cause`], but takes only the revocation vector that was stored with the session's
-    /// login.
+    /// Like [`Self::end_cause`], but instead of the whole login takes only `epoch_seen`, the global logouts
+    /// that the login had seen.
     pub fn end_cause_for_epoch(
         &self,
         key: &Key,
@@ -219,8 +220,8 @@ impl Principal {
     /// Returns the changes that add a login to the session list and enforce the session limit.
     ///
     /// Sessions over the limit are ended permanently, so they cannot become valid again when a newer session
-    /// ends. The caller passes sessions that appear to have ended already in `inactive`. These are ended
-    /// first, so that fewer live sessions are evicted.
+    /// ends. `inactive` lists sessions that the caller believes have already ended. They are evicted first,
+    /// so that fewer live sessions are.
     #[must_use]
     pub fn record_login(
         &self,
@@ -249,8 +250,8 @@ impl Principal {
         ])
     }
 
-    /// Returns the changes that copy a session's entry into a later period's record, or `None` if the session
-    /// is not listed.
+    /// Returns the changes that copy a session's list entry into the principal's current record, so that the
+    /// entry outlives the older record. Returns `None` if the session is not listed.
     pub fn relist_session(&self, key: &Key) -> Option<Changes> {
         Some(build_set_changes([(SESSIONS_SET, vec![self.sessions.get(key)?.encode()], Vec::new())]))
     }
@@ -282,10 +283,10 @@ impl Principal {
         build_set_changes([(ENDED_SET, ended, Vec::new())])
     }
 
-    /// Returns the changes that permanently end all sessions over the limit.
+    /// Returns the changes that permanently end the oldest sessions beyond `sessions_max`.
     ///
-    /// Apply them when a client learns that such a session has ended. Otherwise, the session would become
-    /// valid again if the limit were raised or a newer session ended.
+    /// Apply the changes when a client is told that such a session has ended. Otherwise, the session would
+    /// become valid again if the limit were raised or a newer session ended.
     #[must_use]
     pub fn evict_excess_sessions(&self, sessions_max: usize, now_ms: u64) -> Changes {
         build_set_changes([(
@@ -352,8 +353,8 @@ pub(super) fn individually_ended_sessions(body: &Body) -> Vec<(Key, Arc<str>)> {
     ended.map(|(key, reason)| (key, String::from_utf8_lossy(reason).into())).collect()
 }
 
-/// Returns the principal name that the write `dot` stored, and the time of that write in milliseconds since
-/// the Unix epoch.
+/// Returns the principal name that the write with the ID `dot` stored, and the time of that write in
+/// milliseconds since the Unix epoch.
 pub(super) fn principal_name_and_time(body: &Body, dot: Dot) -> Option<(Arc<str>, u64)> {
     let write = body.attributes.get(NAME_ATTRIBUTE)?.writes().iter().find(|write| write.dot == dot)?;
     let name = write.value.as_ref().map(|value| String::from_utf8_lossy(&value.bytes).into());
@@ -364,6 +365,7 @@ fn find_set<'a>(body: &'a Body, name: &str) -> Option<&'a Members> {
     body.sets.get(name)
 }
 
+/// Encodes a set member that consists of a session key followed by `suffix`.
 fn encode_keyed_member(key: &Key, suffix: &[u8]) -> Bytes {
     [&key.0[..], suffix].concat().into()
 }
@@ -373,8 +375,8 @@ fn decode_keyed_member(member: &[u8]) -> Option<(Key, &[u8])> {
     Some((Key(*key), reason))
 }
 
-/// Returns the `ENDED_SET` members that end all sessions over the limit. `reserved_slots` is the number of
-/// slots to keep free for new logins.
+/// Returns the members to add to `ENDED_SESSIONS_SET` to evict the oldest sessions beyond `sessions_max`.
+/// `reserved_slots` is the number of slots to keep free for new logins.
 fn eviction_members<'a>(
     newest_first: impl Iterator<Item = &'a SessionListEntry>,
     sessions_max: usize,

@@ -80,8 +80,8 @@ fn place_partition(
     regions.iter().map(|(region, nodes)| ((*region).to_owned(), place_in_region(nodes))).collect()
 }
 
-/// A node's rendezvous score for a partition. It is stored as the fraction `weight / distance`, so that
-/// comparisons are exact.
+/// A node's rendezvous hashing score for a partition. It is stored as the fraction `weight /
+/// negative_log_hash`, so that comparisons are exact.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Score {
     weight: u64,

@@ -47,7 +47,8 @@ pub(super) fn decode_session(record: &Bytes, items_max: usize) -> Result<Session
 }
 
 impl<'a> Decoder<'a> {
-    /// Checks that the whole record was read, and that every origin in its table was used.
+    /// Checks that the whole record was read, and that the record referred to every writer in its origin
+    /// table.
     pub(crate) fn finish(&self) -> Result<(), DecodeError> {
         self.origins.check_all_referenced()?;
         self.reader.finish()
@@ -172,18 +173,19 @@ impl<'a> Decoder<'a> {
         }
     }
 
-    /// Returns the register of the changed idle timeout, without advancing. The decoder must be at the start
-    /// of the login section.
+    /// Returns the idle timeout that was set after the session's creation, without advancing the decoder. The
+    /// register is empty if there is none. The decoder must be at the start of the login section.
     pub(crate) fn peek_idle_timeout_ms(&mut self, sections: u8) -> Result<Register<u64>, DecodeError> {
         Ok(self
             .peek_idle_timeout_with(sections, |it| it.read_register(Self::read_duration_ms))?
             .unwrap_or_default())
     }
 
-    /// Calls `read` on the changed idle timeout if the record has one, and then restores the position.
+    /// Calls `read` to decode the idle timeout that was set after the session's creation, and then restores
+    /// the decoder's position. Returns `None` if the record has no such timeout.
     ///
-    /// The decoder must be at the start of the login section. The idle timeout is the first attribute, so
-    /// only the login has to be skipped.
+    /// The decoder must be at the start of the login section. The idle timeout is stored as the first
+    /// attribute, so only the login has to be skipped.
     #[inline(always)]
     pub(crate) fn peek_idle_timeout_with<T>(
         &mut self,
@@ -233,7 +235,7 @@ impl<'a> Decoder<'a> {
         Register::from_writes(writes).ok_or(OUT_OF_ORDER_ERROR)
     }
 
-    /// Reads the dot and flags of a register write. Bit 1 of the flags means that a causal context follows,
+    /// Reads the ID and flags of a register write. Bit 1 of the flags means that a causal context follows,
     /// and bit 0 means that another write follows.
     #[inline(always)]
     pub(crate) fn read_dot_and_flags(&mut self) -> Result<(Dot, u64), DecodeError> {
@@ -376,8 +378,8 @@ impl<'a> Decoder<'a> {
         Ok(())
     }
 
-    /// Reads the additions of one set member. Calls `visit` with each addition's dot, and with `true` unless
-    /// the addition was removed.
+    /// Reads the writes that added one member to a set. Calls `visit` with each write's ID, and with whether
+    /// that addition is still in effect.
     pub(crate) fn for_each_addition(&mut self, mut visit: impl FnMut(Dot, bool)) -> Result<(), DecodeError> {
         let mut last = None;
         for _ in 0..self.reader.read_varint()? {
@@ -391,7 +393,8 @@ impl<'a> Decoder<'a> {
         Ok(())
     }
 
-    /// Reads a register write up to its value. Returns its timestamp, and whether another write follows.
+    /// Reads the metadata of a register write, and stops before its value. Returns the write's timestamp, and
+    /// whether another write follows.
     #[inline(always)]
     pub(crate) fn read_stamp_before_value(&mut self) -> Result<(Stamp, bool), DecodeError> {
         let (dot, flags) = self.read_dot_and_flags()?;
@@ -401,7 +404,8 @@ impl<'a> Decoder<'a> {
         Ok((Stamp { hlc: self.reader.read_hlc(self.created_ms)?, origin: dot.origin }, flags & 1 == 1))
     }
 
-    /// Skips a register write up to its value, and returns the same flags as [`Self::read_dot_and_flags`].
+    /// Skips the metadata of a register write, and stops before its value. Returns the same flags as
+    /// [`Self::read_dot_and_flags`].
     #[inline(always)]
     fn skip_to_value(&mut self) -> Result<u8, DecodeError> {
         let flags = self.reader.skip_varint()?;

@@ -93,7 +93,7 @@ impl Encoder {
         }
     }
 
-    /// Writes everything that precedes the value of a register write: its dot, flags, causal context and
+    /// Writes everything that precedes the value of a register write: its ID, flags, causal context and
     /// timestamp.
     pub(super) fn write_causal_metadata(
         &mut self,

@@ -9,11 +9,11 @@ pub enum DecodeError {
     /// The record exceeds one of this node's decode limits.
     #[error("session record has {actual} {what}, but the limit is {limit}")]
     TooLarge {
-        /// The quantity that exceeds its limit, such as "bytes" or "items".
+        /// The unit of the count that exceeds its limit, such as "bytes" or "items".
         what: &'static str,
         /// The highest allowed count.
         limit: usize,
-        /// A lower bound on the record's actual count.
+        /// The record's count, or a lower bound on it if decoding stopped at the limit.
         actual: usize,
     },
     /// The record has an encoding version that this node does not support.

@@ -31,7 +31,8 @@ use crate::session::{
     Body, CreationMetadata, Members, Name, Origin, Register, Session, SessionState, SessionView, Value,
 };
 
-/// The entries to include in an excerpt. Each list of names is sorted, and has no duplicates or empty names.
+/// The attributes, counters and sets to decode from a record, for a change that does not need the whole
+/// session. Each list of names is sorted, and has no duplicates or empty names.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct EntrySelection<'n> {
     /// The names of the attributes to decode.
@@ -40,13 +41,14 @@ pub struct EntrySelection<'n> {
     pub counters: Vec<&'n str>,
     /// The names of the sets to decode.
     pub sets: Vec<&'n str>,
-    /// The members to include, in sorted order, if `sets` names exactly one set. `None` selects all members.
+    /// The set members to decode, in sorted order, or `None` for all members. It may be `Some` only if `sets`
+    /// names exactly one set.
     pub members: Option<Vec<&'n [u8]>>,
 }
 
 impl<'n> EntrySelection<'n> {
-    /// Selects the entries that a fragment changes. Returns `None` if the fragment also changes data that an
-    /// excerpt cannot hold.
+    /// Selects the attributes, counters and sets that a replicated change modifies. Returns `None` if it also
+    /// modifies data that requires decoding the whole session, such as the login.
     pub fn from_fragment(fragment: &'n Session) -> Option<Self> {
         let Body { attributes, counters, sets, .. } = entries_only_body(fragment)?;
         let only_set = sets.values().next().filter(|_| sets.len() == 1);
@@ -60,7 +62,8 @@ impl<'n> EntrySelection<'n> {
     }
 }
 
-/// Returns a fragment's body if it changes only attributes, counters, sets and the last touch time.
+/// Returns the body of a replicated change if it modifies only attributes, counters, sets and the time of the
+/// last use.
 pub(super) fn entries_only_body(fragment: &Session) -> Option<&Body> {
     let body = fragment.body().filter(|_| !fragment.complete)?;
     // The pattern lists every field, so that a new field of `Body` causes a compile error here.
@@ -87,23 +90,25 @@ fn entry_names<T>(entries: &BTreeMap<Name, T>) -> Vec<&str> {
     entries.keys().map(|name| &**name).collect()
 }
 
-/// Counts of the entries that an excerpt omits, which are needed to enforce the session limits.
+/// Counts of the attributes, counters and sets that were skipped when a record was partially decoded. They
+/// still count toward the session limits.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SkippedCounts {
-    /// The number of omitted attributes, including removed ones.
+    /// The number of attributes that were not decoded, including removed ones.
     pub attributes: usize,
-    /// The number of omitted counters.
+    /// The number of counters that were not decoded.
     pub counters: usize,
-    /// The number of omitted sets.
+    /// The number of sets that were not decoded.
     pub sets: usize,
-    /// The number of members in the largest omitted set.
+    /// The number of members in the largest set that was not decoded.
     pub set_members: usize,
-    /// The number of omitted members of a partially decoded set. If there is such a set, it is the excerpt's
-    /// only set.
+    /// The number of members that were skipped in a partially decoded set. If there is such a set, no other
+    /// set was decoded.
     pub members_of_partial_set: usize,
 }
 
-/// The record that an excerpt was decoded from, with the offsets needed to write the changed entries back.
+/// The record from which an excerpt (a partially decoded session) was read, with the byte offsets needed to
+/// write the changed entries back.
 pub struct ExcerptSource<'n> {
     record: Bytes,
     birth: CreationMetadata,
@@ -111,15 +116,16 @@ pub struct ExcerptSource<'n> {
     /// The byte offset of the content, which follows the header.
     content_offset: usize,
     sections: u8,
-    /// The byte offset of the rotations, which are followed by the replays and the login.
+    /// The byte offset of the section that stores the session ID's rotations. The sections for replayed IDs
+    /// and the login follow it.
     rotations_offset: usize,
     idle_timeout_ms: Register<u64>,
     attributes: SectionOffsets<'n>,
     counters: SectionOffsets<'n>,
     sets: SectionOffsets<'n>,
-    /// The member offsets of the partially decoded set, if there is one.
+    /// The byte offsets of the selected set members, if only some members of a set were decoded.
     members: Option<MemberOffsets<'n>>,
-    /// How much of the record was not decoded.
+    /// Counts of the record's attributes, counters and sets that were not decoded.
     pub skipped: SkippedCounts,
 }
 
@@ -133,18 +139,18 @@ struct SectionOffsets<'n> {
     selected: Vec<EntrySpan<'n>>,
 }
 
-/// The byte range of one entry in a record. If the record lacks the entry, the range is empty and marks its
-/// insertion point.
+/// The byte range of one attribute, counter or set in a record. If the record lacks that entry, the range is
+/// empty and marks where it would be inserted.
 struct EntrySpan<'n> {
     name: &'n str,
     start: usize,
     end: usize,
 }
 
-/// Decodes an excerpt for a new write by `origin`.
+/// Decodes only the selected entries of a record, so that a new write by `origin` can change them.
 ///
-/// Returns `None` if the whole session must be decoded instead, because the session has ended or its origin
-/// table lacks `origin`.
+/// Returns `None` if the whole session must be decoded instead, because the session has ended or the record
+/// does not refer to `origin` yet.
 pub fn decode_for_write<'n>(
     record: &Bytes,
     selection: &EntrySelection<'n>,
@@ -154,8 +160,8 @@ pub fn decode_for_write<'n>(
     decode_excerpt(record, selection, |table| table.contains(origin), limits)
 }
 
-/// Decodes an excerpt that `fragment` can be merged into. Returns `None` if the merge needs the whole
-/// session.
+/// Decodes only the entries of a record that the replicated change `fragment` modifies, so that it can be
+/// merged. Returns `None` if the merge needs the whole session.
 pub fn decode_for_merge<'n>(
     record: &Bytes,
     fragment: &'n Session,
@@ -172,10 +178,11 @@ pub fn decode_for_merge<'n>(
     Ok(excerpt.filter(|(session, _)| session.birth == fragment.birth))
 }
 
-/// Returns a fragment with the current state of the selected entries and the last touch time, or `None` if
-/// the session has ended.
+/// Returns a partial session that contains only the selected entries and the time of the last use, or `None`
+/// if the session has ended.
 ///
-/// Merging it into a copy of the record from before those entries changed gives the current record.
+/// Merging the result into an older copy of the record, which differs only in those entries, gives the
+/// current record.
 pub fn extract_fragment(
     record: &Bytes,
     selection: &EntrySelection<'_>,
@@ -188,7 +195,7 @@ pub fn extract_fragment(
     Ok(Some(Session { birth, complete: false, root: SessionState::Live(body) }))
 }
 
-/// Decodes a record's sets, with only the members that `is_wanted` selects by set name and member.
+/// Decodes a record's sets, keeping only the members for which `is_wanted(set_name, member)` returns `true`.
 pub(crate) fn decode_filtered_sets(
     record: &Bytes,
     limits: &DecodeLimits,
@@ -339,7 +346,8 @@ impl<'a> Decoder<'a> {
 }
 
 impl ExcerptSource<'_> {
-    /// Returns the record with the entries of the `changed` excerpt written back.
+    /// Returns a copy of the record in which the entries of `changed`, the modified partial session, replace
+    /// the old ones.
     ///
     /// Returns `None` if the creation metadata or idle timeout changed, or the session ended. The caller must
     /// then change the whole session instead.
@@ -382,7 +390,7 @@ impl ExcerptSource<'_> {
     }
 }
 
-/// Estimates the encoded size of an excerpt's attributes, in bytes.
+/// Estimates the encoded size of the attributes in `body`, in bytes.
 fn estimate_attribute_bytes(body: &Body) -> usize {
     let value = |value: &Option<Value>| value.as_ref().map_or(0, |value| value.bytes.len());
     let attributes = body.attributes.iter().flat_map(|(name, register)| {

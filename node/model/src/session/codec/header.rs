@@ -56,7 +56,7 @@ impl<'a> RecordHeader<'a> {
     }
 }
 
-/// Returns whether an encoded record or fragment is a tombstone. Reads only the first byte.
+/// Returns whether an encoded session state is the tombstone of a revoked session. Reads only the first byte.
 pub fn is_revocation(record: &[u8]) -> bool {
     record.first().is_some_and(|flags| flags & REVOKED_FLAG != 0)
 }
@@ -92,7 +92,7 @@ pub(super) fn write_header(out: &mut Writer, header: &RecordHeader<'_>, origins:
     out.write_varint(header.idle_timeout_ms / unit_ms);
 }
 
-/// Reads a record's header and its table of origins.
+/// Reads a record's header and its origin table, which lists the writers that the record refers to.
 #[inline(always)]
 pub fn read_header<'a>(reader: &mut Reader<'a>) -> Result<(RecordHeader<'a>, OriginTable), DecodeError> {
     let flags = reader.read_byte()?;
@@ -127,8 +127,8 @@ pub fn read_header<'a>(reader: &mut Reader<'a>) -> Result<(RecordHeader<'a>, Ori
     ))
 }
 
-/// Reads the generation and the tag, which follow the flags in version 2. Returns `Generation::NONE` and 0
-/// for version 1.
+/// Reads a Redis key's generation and logout rule tag, which follow the flags in encoding version 2. Returns
+/// `Generation::NONE` and 0 for version 1, which has neither.
 #[inline(always)]
 pub(super) fn read_generation(reader: &mut Reader<'_>, flags: u8) -> Result<(Generation, u8), DecodeError> {
     const MALFORMED: DecodeError = DecodeError::Malformed("non-canonical generation");

@@ -13,10 +13,10 @@ use crate::session::{Members, Presence};
 /// The byte offsets of a set's members within a record.
 pub(super) struct MemberOffsets<'n> {
     set_range: Range<usize>,
-    /// The number of members that were not selected.
+    /// The number of the set's members that were not decoded.
     pub(super) skipped_count: usize,
-    /// The selected members with their byte ranges, in sorted order. An absent member has an empty range at
-    /// its insertion point.
+    /// The requested members with their byte ranges, in sorted order. If the set lacks a member, its range is
+    /// empty and marks where it would be inserted.
     selected: Vec<(&'n [u8], Range<usize>)>,
 }
 
@@ -84,8 +84,8 @@ impl<'a> Decoder<'a> {
         Ok((members, MemberOffsets { set_range: first_offset..end, skipped_count, selected }))
     }
 
-    /// Skips a member's additions without validating them. The record was already validated when it was
-    /// loaded into memory.
+    /// Skips the IDs of the writes that added one set member. They need no validation, because the record was
+    /// validated when it was loaded into memory.
     #[inline(always)]
     fn skip_additions(&mut self) -> Result<(), DecodeError> {
         for _ in 0..self.reader.read_varint()? {

@@ -53,9 +53,10 @@ pub use self::excerpt::Unread;
 
 use super::Session;
 
-/// The encoding version of records without a generation, which every release can read.
+/// The encoding version of records that have no Redis key generation number. Every release can read it.
 const VERSION_WITHOUT_GENERATION: u8 = 1;
-/// The encoding version of records with a generation, which requires data format 6.
+/// The encoding version of records that have a Redis key generation number. It requires version 6 of the
+/// on-disk data format.
 const VERSION_WITH_GENERATION: u8 = 2;
 
 /// The reserved attribute name under which a changed idle timeout is stored.
@@ -68,7 +69,7 @@ const IDLE_TIMEOUT_ATTRIBUTE: &str = "";
 /// epoch.
 const CREATION_BASE_MS: u64 = 1_767_225_600_000;
 
-/// The mask for a 48-bit millisecond value, the physical part of an HLC timestamp.
+/// The mask for 48 bits of milliseconds, the wall clock part of a hybrid logical clock timestamp.
 const WALL_MS_MASK: u64 = (1 << 48) - 1;
 
 /// Limits on the memory that decoding one record may use.
@@ -79,8 +80,8 @@ const WALL_MS_MASK: u64 = (1 << 48) - 1;
 pub struct DecodeLimits {
     /// The maximum size of a record, in bytes. Default: 4 MiB.
     pub bytes_max: usize,
-    /// The maximum total number of names, writes, set members, counter shares and version vector entries.
-    /// Each takes at most a few hundred bytes of memory. Default: 65,536.
+    /// The maximum total number of items in a record: names, writes, set members, per-node counter totals and
+    /// version vector entries. Each takes at most a few hundred bytes of memory. Default: 65,536.
     pub items_max: usize,
 }
 
@@ -102,7 +103,7 @@ impl DecodeLimits {
 }
 
 impl Session {
-    /// Returns the canonical encoding of the session.
+    /// Returns the canonical encoding of the session, in which equal states have equal bytes.
     ///
     /// Attribute registers that were never written carry no information, and are omitted.
     #[must_use]
@@ -121,7 +122,8 @@ impl Session {
     }
 }
 
-/// An optional section of a record's content. Each value is the section's bit in the record's section mask.
+/// An optional section of an encoded session. Each discriminant is the section's bit in the mask that lists
+/// which sections a record contains.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Section {
     LastSeen = 1,

@@ -7,14 +7,15 @@ use super::read::Reader;
 use super::write::Writer;
 use crate::session::{Origin, ReplicaId, Session, SessionState, VersionVector};
 
-/// The origins that a record refers to: the creator first, and then the others in sorted order.
+/// The origins (writing nodes and their incarnations) that a record refers to by index. The session's creator
+/// comes first, and the others follow in sorted order.
 ///
 /// Small tables are stored inline, because each request reads several records and most records have few
 /// origins.
 #[derive(Clone, Debug)]
 pub struct OriginTable {
     origins: SmallVec<[Origin; 4]>,
-    /// For each origin after the creator, whether the decoder has seen a reference to it.
+    /// For each entry of `origins` except the first, whether the decoder has read a reference to it.
     is_referenced: SmallVec<[bool; 8]>,
 }
 
@@ -111,7 +112,8 @@ impl OriginTable {
     }
 }
 
-/// Calls `visit` for each origin that a session's content or revocation refers to, possibly more than once.
+/// Calls `visit` for each writer that a session's content or revocation refers to. A writer can be visited
+/// more than once.
 pub(super) fn for_each_origin(session: &Session, visit: &mut impl FnMut(Origin)) {
     let body = match &session.root {
         SessionState::Revoked(revocation) => return visit(revocation.stamp.origin),

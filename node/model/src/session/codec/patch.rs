@@ -19,11 +19,12 @@ use super::write::Writer;
 use super::{DecodeError, DecodeLimits, Section, SkippedCounts};
 use crate::session::{AttributeRef, Dot, Session, SessionView};
 
-/// The largest record that is copied instead of resized when a patch changes its length, in bytes. Resizing
-/// makes the allocator consult tables that are rarely in the CPU cache.
+/// The size up to which a patched record of a different length is copied to a new buffer instead of being
+/// resized, in bytes. Copying a small record is faster, because resizing reads allocator tables that are
+/// rarely in the CPU cache.
 const COPIED_BYTES_MAX: usize = 2 << 10;
 
-/// A compact version vector: the highest dot of each origin, sorted by origin.
+/// A compact version vector: the ID of each writer's latest write, sorted by writer.
 type InlineVersionVector = SmallVec<[Dot; 2]>;
 
 /// The byte range of an attribute's writes, and the version vector that covers those writes and their causal
@@ -33,23 +34,26 @@ struct LocatedAttribute {
     clock: InlineVersionVector,
 }
 
-/// A record that can be patched, with the locations of the attributes to overwrite. The record is complete
-/// and has not ended.
+/// An encoded record that can be patched in place, with the locations of the attributes to overwrite. The
+/// record is the full state of a session that has not ended.
 pub(crate) struct PatchTarget<'r> {
     header: RecordHeader<'r>,
     origins: OriginTable,
     last_seen_ms: u64,
     last_seen_range: Range<usize>,
     attributes: SmallVec<[LocatedAttribute; 1]>,
-    /// Counts of all entries in the record, which are needed to enforce the session limits.
+    /// Counts of all attributes, counters and sets in the record, which are needed to enforce the session
+    /// limits.
     pub(crate) entry_counts: SkippedCounts,
 }
 
 /// A set of byte range replacements for one encoded record.
 pub struct Patch {
-    /// Pairs of a range in the record and the range in `writer` that replaces it, sorted by offset.
+    /// The replacements, sorted by offset. Each pairs a byte range in the record with the range in
+    /// `replacement_writer` that replaces it.
     splices: SmallVec<[(Range<usize>, Range<usize>); 2]>,
-    /// The encoded fragment if the patch is for a new write, followed by the replacement bytes.
+    /// The replacement bytes. If the patch is for a new local write, they are preceded by the encoded change
+    /// to replicate.
     writer: Writer,
     fragment_len: usize,
 }
@@ -99,11 +103,11 @@ impl<'r> PatchTarget<'r> {
         Ok(names.next().is_none().then_some(located))
     }
 
-    /// Builds the patch and fragment for a new write to the located attributes. A `last_seen_ms` of 0 leaves
-    /// the last touch time unchanged.
+    /// Builds the patch for a new write to the located attributes, together with the change to replicate. A
+    /// `last_seen_ms` of 0 leaves the time of the last use unchanged.
     ///
-    /// Returns `None` if the origin table lacks the write's origin, or if an attribute has already seen its
-    /// dot.
+    /// Returns `None` if the record does not refer to the writer yet, or if an attribute already includes the
+    /// write's ID.
     pub(crate) fn build_write_patch(
         mut self,
         (dot, hlc): (Dot, u64),
@@ -157,8 +161,9 @@ impl<'r> PatchTarget<'r> {
         encoder.writer
     }
 
-    /// Builds a patch by appending the replacement bytes to `fragment`, which may be empty. `encode_write`
-    /// encodes the new content of one attribute.
+    /// Builds a patch that overwrites each located attribute with one of `writes`, which `encode_write`
+    /// encodes. The replacement bytes are appended to `fragment`, which contains the encoded change to
+    /// replicate or is empty.
     fn build_patch<T>(
         self,
         fragment: Writer,
@@ -185,8 +190,8 @@ impl<'r> PatchTarget<'r> {
 }
 
 impl Patch {
-    /// Builds the patch that merges `fragment` into `record`. Returns `None` if the merge needs more than a
-    /// patch, or changes nothing.
+    /// Builds the patch that merges the replicated change `fragment` into `record`. Returns `None` if the
+    /// change does nothing, or does more than overwrite existing attributes and the time of the last use.
     pub fn from_fragment(record: &Bytes, fragment: &Session, limits: &DecodeLimits) -> Option<Self> {
         let body = super::excerpt::entries_only_body(fragment)
             .filter(|it| it.counters.is_empty() && it.sets.is_empty())?;
@@ -219,8 +224,8 @@ impl Patch {
         (!patch.splices.is_empty()).then_some(patch)
     }
 
-    /// Returns the encoded fragment of the new write. It is empty if the patch was built from an existing
-    /// fragment.
+    /// Returns the encoded change to replicate for a new local write. It is empty if the patch was built by
+    /// `from_fragment`.
     pub fn fragment(&self) -> &[u8] {
         &self.writer.buffer[..self.fragment_len]
     }
@@ -230,8 +235,8 @@ impl Patch {
         self.splices.iter().fold(record.len(), |bytes, (old, new)| bytes + new.len() - old.len())
     }
 
-    /// Applies the patch to the record that it was built for. A shared buffer is copied, so other references
-    /// still see the old record.
+    /// Applies the patch to the record that it was built for. If the record's buffer is shared, it is copied
+    /// first, so other readers still see the old record.
     pub fn apply(&self, record: Bytes) -> Bytes {
         let bytes = self.patched_len(&record);
         if record.is_unique() && (bytes == record.len() || bytes > COPIED_BYTES_MAX) {
@@ -270,8 +275,8 @@ fn covers_dot(clock: &InlineVersionVector, dot: Dot) -> bool {
 }
 
 impl Decoder<'_> {
-    /// Calls `read` with the name of each entry in a section, without validating the names. `has_more` says
-    /// whether the section is present.
+    /// Calls `read` with the name of each entry in a record section, without validating the names. Pass
+    /// `false` for `has_more` if the record lacks the section.
     pub(super) fn for_each_entry(
         &mut self,
         mut has_more: bool,

@@ -30,7 +30,8 @@ impl<'a> Reader<'a> {
         self.record
     }
 
-    /// Counts one more item against the decode limit. Call this before allocating memory for the item.
+    /// Counts one more decoded item, such as a name or a write, against `items_max`. Call this before
+    /// allocating memory for the item.
     pub(crate) fn count_item(&mut self) -> Result<(), DecodeError> {
         let too_many =
             DecodeError::TooLarge { what: "items", limit: self.items_max, actual: self.items_max + 1 };
@@ -55,8 +56,8 @@ impl<'a> Reader<'a> {
         Ok(number)
     }
 
-    /// Skips a varint without validating it, and returns its first byte, which contains the lowest bits. The
-    /// record must have been validated before.
+    /// Skips a varint without validating it, so the record must have been validated before. Returns the
+    /// varint's first byte, whose low bits callers use as flags.
     #[inline(always)]
     pub(super) fn skip_varint(&mut self) -> Result<u8, DecodeError> {
         let lowest = self.read_byte()?;
@@ -95,7 +96,7 @@ impl<'a> Reader<'a> {
         self.remaining.split_off(..len).ok_or(DecodeError::Truncated)
     }
 
-    /// Reads `len` bytes that share the record's buffer.
+    /// Reads `len` bytes without copying them. The result shares the record's buffer.
     pub(crate) fn read_shared(&mut self, len: usize) -> Result<Bytes, DecodeError> {
         let bytes = self.read_raw(len)?;
         Ok(self.record.slice_ref(bytes))
@@ -106,7 +107,7 @@ impl<'a> Reader<'a> {
         self.read_raw(LEN)?.try_into().map_err(|_| DecodeError::Truncated)
     }
 
-    /// Reads length-prefixed bytes that share the record's buffer.
+    /// Reads length-prefixed bytes without copying them. The result shares the record's buffer.
     pub(crate) fn read_prefixed_bytes(&mut self) -> Result<Bytes, DecodeError> {
         let len = self.read_usize()?;
         self.read_shared(len)
@@ -137,7 +138,7 @@ impl<'a> Reader<'a> {
         self.read_utf8(len)
     }
 
-    /// Reads an entry's name. Also returns whether another entry follows.
+    /// Reads the name of an attribute, counter or set. Returns the name, and whether another entry follows.
     pub(crate) fn read_name(&mut self) -> Result<(&'a str, bool), DecodeError> {
         let head = self.read_usize()?;
         Ok((self.read_utf8(head >> 1)?, head & 1 == 1))
@@ -150,8 +151,8 @@ impl<'a> Reader<'a> {
         Ok((self.read_raw(head >> 1)?, head & 1 == 1))
     }
 
-    /// Reads an HLC timestamp that is encoded relative to `base_ms`. See [`super::write::Writer::write_hlc`]
-    /// for the format.
+    /// Reads a hybrid logical clock timestamp that is encoded relative to `base_ms`. See
+    /// [`super::write::Writer::write_hlc`] for the format.
     #[inline(always)]
     pub(crate) fn read_hlc(&mut self, base_ms: u64) -> Result<u64, DecodeError> {
         let head = self.read_varint()?;

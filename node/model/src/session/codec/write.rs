@@ -6,8 +6,8 @@ use bytes::Bytes;
 
 use crate::session::varint;
 
-/// The largest buffer that a thread keeps for reuse, in bytes. A larger record keeps the buffer that it was
-/// written to, because copying it would take as long as the rest of the write.
+/// The largest encoding buffer that a thread keeps for reuse, in bytes. A larger buffer becomes the record's
+/// own allocation, because copying the record out of it would take as long as the rest of the write.
 const SPARE_BUFFER_BYTES_MAX: usize = 8 << 10;
 
 thread_local! {
@@ -60,15 +60,15 @@ impl Writer {
         self.write_raw(bytes);
     }
 
-    /// Writes an entry's name with a length prefix. The lowest bit of the prefix says whether another entry
-    /// follows.
+    /// Writes the name of an attribute, counter or set with a length prefix. The lowest bit of the prefix
+    /// says whether another entry follows.
     pub(super) fn write_name(&mut self, name: &str, has_more: bool) {
         self.write_varint((name.len() as u64) << 1 | u64::from(has_more));
         self.write_raw(name.as_bytes());
     }
 
-    /// Writes an HLC timestamp as milliseconds since `base_ms`. If its counter is not 0, the lowest bit is
-    /// set and the counter follows.
+    /// Writes a hybrid logical clock timestamp as a varint of the milliseconds since `base_ms`. The varint's
+    /// lowest bit says whether the timestamp's logical counter follows, which is omitted if it is 0.
     pub(super) fn write_hlc(&mut self, hlc: u64, base_ms: u64) {
         let offset_ms = (hlc >> 16).wrapping_sub(base_ms) & super::WALL_MS_MASK;
         let counter = hlc & 0xffff;

@@ -18,17 +18,17 @@ pub const GRACE_MS_MAX: u64 = 600_000;
 /// One rotation of a session's ID.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Rotation {
-    /// The hash of the new ID's secret.
+    /// The hash of the secret part of the new session ID.
     pub secret: SecretHash,
-    /// The timestamp of the latest rotation without a grace period (a login or step-up) that this rotation is
-    /// or follows.
+    /// The timestamp of the latest rotation without a grace period (such as a login), among this rotation and
+    /// those before it.
     ///
     /// Concurrent rotations are compared by this field first, so a rotation that has seen a login wins over
-    /// all that have not. If a faulty clock gave an earlier login a higher timestamp, the value is just above
-    /// that timestamp.
+    /// all that have not. The value always increases with each login, even if a faulty clock gave an earlier
+    /// login a higher timestamp.
     pub cut: Option<Stamp>,
-    /// The time until which the new ID is accepted if a concurrent rotation wins, in milliseconds since the
-    /// Unix epoch. It is 0 for a rotation without a grace period.
+    /// The time until which the new ID is still accepted if this rotation loses to a concurrent one, in
+    /// milliseconds since the Unix epoch. It is 0 for a rotation without a grace period.
     pub grace_ends_ms: u64,
     /// The previous IDs, newest first. There are at most [`REPLACED_IDS_MAX`].
     pub replaced: Vec<ReplacedId>,
@@ -37,7 +37,7 @@ pub struct Rotation {
 /// A session ID that a rotation has replaced.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct ReplacedId {
-    /// The hash of the replaced ID's secret.
+    /// The hash of the secret part of the replaced session ID.
     pub secret: SecretHash,
     /// The end of the ID's grace period, in milliseconds since the Unix epoch. 0 means that the ID is no
     /// longer accepted.
@@ -68,7 +68,7 @@ impl Write<Rotation> {
         self.value.as_ref().and_then(|rotation| rotation.cut)
     }
 
-    /// Returns whether this rotation had no grace period, as with a login.
+    /// Returns whether this rotation invalidated the old session ID immediately, as a login does.
     #[must_use]
     pub fn is_without_grace(&self) -> bool {
         self.value.as_ref().is_some_and(|rotation| rotation.grace_ends_ms == 0)
@@ -82,13 +82,14 @@ impl Register<Rotation> {
         self.writes().iter().max_by_key(|write| write.rank())
     }
 
-    /// Returns the secret hash of the session's current ID.
+    /// Returns the hash of the secret part of the session's current ID.
     #[must_use]
     pub fn current_secret(&self) -> SecretHash {
         self.current().and_then(|write| write.value.as_ref()).map_or(SecretHash::FIRST, |it| it.secret)
     }
 
-    /// Checks whether a presented ID is accepted at `now_ms`, in milliseconds since the Unix epoch.
+    /// Checks whether the session ID that a client presented is accepted at `now_ms`, in milliseconds since
+    /// the Unix epoch.
     #[must_use]
     pub fn check_id(&self, presented: &SecretHash, now_ms: u64) -> IdVerdict {
         if *presented == self.current_secret() {
@@ -102,8 +103,8 @@ impl Register<Rotation> {
         }
     }
 
-    /// Returns the register after a new rotation that replaces all current ones. The result is also the
-    /// fragment to replicate.
+    /// Returns the register after a new rotation that supersedes all known rotations. The result is also the
+    /// change to replicate.
     #[must_use]
     pub fn rotate(&self, dot: Dot, stamp: Stamp, secret: SecretHash, grace_ms: u64, now_ms: u64) -> Self {
         let grace_ends_ms = if grace_ms == 0 { 0 } else { now_ms.saturating_add(grace_ms) };
@@ -129,7 +130,8 @@ impl Register<Rotation> {
 
     /// Returns the end of a replaced ID's grace period, or `None` if the ID is unknown.
     ///
-    /// A grace period is ignored if it comes from a rotation that had not seen the winner's latest login.
+    /// A grace period counts only if its rotation had seen the same latest login as the winning rotation.
+    /// Otherwise, an ID from before a login could access the logged-in session.
     fn accepted_until_ms(&self, presented: &SecretHash) -> Option<u64> {
         let winner = self.current()?;
         // The first ID always existed, so it counts as replaced even after it has dropped off the list.
@@ -155,10 +157,11 @@ impl Register<Rotation> {
     }
 }
 
-/// Returns the `cut` for a new rotation without a grace period: `stamp`, raised above the `earlier` cut if
-/// necessary.
+/// Returns the value of `Rotation::cut` for a new rotation without a grace period. It is `stamp`, raised
+/// above the `earlier` value if necessary.
 ///
-/// A concurrent routine rotation inherits the earlier cut, and must not win over the new rotation.
+/// A concurrent rotation with a grace period inherits the earlier value, and must not win over the new
+/// rotation.
 fn stamp_above(earlier: Option<Stamp>, stamp: Stamp) -> Stamp {
     match earlier {
         Some(cut) if cut >= stamp => Stamp { hlc: cut.hlc.saturating_add(1), ..stamp },

@@ -9,7 +9,7 @@ use super::{
     OAUTH_ATTRIBUTES_FIELD, OAUTH_NAME_KEY_FIELD, SAML_INDEXES_FIELD, SAML_NAME_FIELD, USERNAME_FIELD,
 };
 
-/// The header of every stream: `STREAM_MAGIC` followed by `STREAM_VERSION`.
+/// The header of every Java serialization stream: `STREAM_MAGIC` followed by `STREAM_VERSION`.
 pub(super) const MAGIC: &[u8] = &[0xac, 0xed, 0, 5];
 
 const TC_NULL: u8 = 0x70;
@@ -31,7 +31,8 @@ const SC_EXTERNALIZABLE: u8 = 4;
 
 /// The maximum depth of nested objects, and of a class hierarchy.
 const DEPTH_MAX: usize = 64;
-/// The maximum size of a stream that is parsed, in bytes. No configuration allows a larger session.
+/// The maximum size of a serialized Java value that the parser accepts, in bytes. This is the highest session
+/// size limit that can be configured.
 const STREAM_BYTES_MAX: usize = 1 << 20;
 
 #[derive(Clone, Copy)]
@@ -41,12 +42,13 @@ enum JavaValue {
     Other,
 }
 
-/// The parsed item that a stream handle refers to.
+/// An object that was parsed from a Java serialization stream. Later parts of the stream can refer to it by
+/// its handle, which is a sequential number.
 enum HandleTarget<'a> {
     Text(&'a [u8]),
     Class(Rc<ClassDescriptor<'a>>),
-    /// An object instance. `custom_values` contains the values that its `writeObject` method wrote after the
-    /// fields. For a map, these are alternating keys and values.
+    /// An instance of a Java class. `custom_values` contains the values that the class's `writeObject` method
+    /// wrote after the fields. For a map, these are alternating keys and values.
     Object {
         fields: Vec<(&'a [u8], JavaValue)>,
         custom_values: Vec<JavaValue>,
@@ -75,8 +77,8 @@ struct StreamParser<'a> {
     handles: Vec<HandleTarget<'a>>,
 }
 
-/// Extracts the user name by following the field names in `path`. Returns an empty string if there is no
-/// user, and `None` if the stream cannot be parsed.
+/// Extracts the user name from a serialized Java object, by following the field names in `path`. Returns an
+/// empty string if there is no user, and `None` if the object cannot be parsed.
 pub(super) fn extract_principal(bytes: &[u8], path: &[String]) -> Option<String> {
     let remaining = bytes.strip_prefix(MAGIC).filter(|remaining| remaining.len() <= STREAM_BYTES_MAX)?;
     let mut stream = StreamParser { remaining, handles: Vec::new() };
@@ -169,7 +171,8 @@ impl<'a> StreamParser<'a> {
         Some(HandleTarget::Object { fields, custom_values })
     }
 
-    /// Reads up to the next `TC_ENDBLOCKDATA`. Appends objects to `values`, and skips raw block data.
+    /// Reads the extra data that a class's `writeObject` method wrote, up to its end marker
+    /// `TC_ENDBLOCKDATA`. Appends the objects to `values`, and skips raw bytes.
     fn read_custom_values(&mut self, values: &mut Vec<JavaValue>, depth_left: usize) -> Option<()> {
         loop {
             match *self.remaining.first()? {

@@ -15,19 +15,21 @@ use serde_json::Value;
 
 use super::json::may_be_json;
 
-/// The field that contains the user name if the path ends at an object, as in Spring Security's `User`.
+/// The field that contains the user name if a session stores the user as an object, such as Spring Security's
+/// `User`.
 const USERNAME_FIELD: &str = "username";
-/// The attribute map of a Spring Security OAuth or OpenID Connect user. `OAUTH_NAME_KEY_FIELD` says which
-/// attribute contains the user name.
+/// The field of a Spring Security OAuth or OpenID Connect user that contains the user's attribute map. The
+/// field `OAUTH_NAME_KEY_FIELD` says which of those attributes is the user name.
 const OAUTH_ATTRIBUTES_FIELD: &str = "attributes";
 const OAUTH_NAME_KEY_FIELD: &str = "nameAttributeKey";
-/// The name field of a SAML 2 user. It is used only if `SAML_INDEXES_FIELD` is present too, because in other
-/// objects `name` may not be unique.
+/// The field that contains the name of a Spring Security SAML 2 user. It is used only if the object also has
+/// `SAML_SESSION_INDEXES_FIELD`, because in other objects `name` may not identify a user uniquely.
 const SAML_NAME_FIELD: &str = "name";
 const SAML_INDEXES_FIELD: &str = "sessionIndexes";
 
-/// Extracts the user name from a hash field, like [`principal_in_value`]. If `path` is empty, the field may
-/// also contain the name as plain text.
+/// Extracts the user name from the value of a hash field. If `path` is empty and the value is not a
+/// serialized Java object, the whole value is the name. Otherwise, the value is parsed by
+/// [`extract_principal_from_value`].
 pub(super) fn principal_in_hash_field(bytes: &[u8], path: &[String]) -> Option<String> {
     if path.is_empty() && !bytes.starts_with(java::MAGIC) {
         String::from_utf8(bytes.into()).ok()

@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 /// The `PROTO` opcode, which starts every pickle of protocol 2 or later.
 pub(super) const MAGIC: &[u8] = &[0x80];
 
-/// The maximum number of opcodes to process. Each opcode takes at least one byte, so this covers the largest
-/// session value.
+/// The maximum number of pickle opcodes to process. Each opcode takes at least one byte, so this is enough
+/// for the largest possible session value (1 MiB).
 const OPCODES_MAX: usize = 1 << 20;
 
 #[derive(Clone, Copy, PartialEq)]
@@ -20,8 +20,8 @@ enum StackItem<'a> {
     Other,
 }
 
-/// Returns the string or integer stored under `key` in the top-level dictionary. Returns an empty string if
-/// there is none, and `None` if the pickle cannot be parsed.
+/// Extracts the user name from a pickled Python dictionary, where it is the string or integer under `key`.
+/// Returns an empty string if there is no such entry, and `None` if the pickle cannot be parsed.
 pub(super) fn extract_principal(mut rest: &[u8], key: &str) -> Option<String> {
     let mut stack = Vec::new();
     let mut memo = BTreeMap::new();
@@ -69,8 +69,8 @@ pub(super) fn extract_principal(mut rest: &[u8], key: &str) -> Option<String> {
     None
 }
 
-/// Executes an opcode that pushes one item, and returns that item. Consumes the opcode's argument from
-/// `rest`, or its operands from `stack`.
+/// Executes a pickle opcode that creates one value, and returns that value for the caller to push. Consumes
+/// the opcode's argument from `rest`, or its operands from `stack`.
 fn read_item<'a>(opcode: u8, rest: &mut &'a [u8], stack: &mut Vec<StackItem<'a>>) -> Option<StackItem<'a>> {
     let other = Some(StackItem::Other);
     match opcode {
@@ -121,7 +121,8 @@ fn pop_items<'a>(stack: &mut Vec<StackItem<'a>>, count: usize) -> Option<Vec<Sta
     Some(stack.split_off(stack.len().checked_sub(count)?))
 }
 
-/// Pops the topmost mark and all items above it, and returns those items.
+/// Pops the stack down to and including the item that the latest `MARK` opcode pushed. Returns the items that
+/// were above that mark.
 fn pop_to_mark<'a>(stack: &mut Vec<StackItem<'a>>) -> Option<Vec<StackItem<'a>>> {
     let mark = stack.iter().rposition(|item| *item == StackItem::Mark)?;
     Some(stack.drain(mark..).skip(1).collect())

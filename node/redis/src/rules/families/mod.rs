@@ -10,14 +10,16 @@ use std::collections::BTreeMap;
 
 use super::id_format::{contains, is_base64url, is_uuid};
 
-/// The maximum number of key families that are counted at the same time.
+/// The maximum number of key families that are counted at the same time. A key family is a group of keys with
+/// the same prefix, each followed by a generated ID.
 const TRACKED_FAMILIES_MAX: usize = 64;
-/// The maximum number of key families that are reported.
+/// The maximum number of key prefixes that the metrics report as probable sessions without a logout rule.
 const REPORTED_FAMILIES_MAX: usize = 8;
-/// The minimum number of created keys for a key family to be reported.
+/// The minimum number of keys that must have been created with a prefix before the metrics report that
+/// prefix.
 const REPORTED_KEYS_MIN: u64 = 100;
-/// A key family is reported only if it has at least `1 / REPORTED_SHARE_DIVISOR` of all counted keys. This
-/// filters out prefixes that wrongly include the start of an ID that happens to look like a word.
+/// A key prefix is reported only if it accounts for at least one in this many counted keys. This filters out
+/// false prefixes, which arise when the start of a random ID happens to look like a word.
 const REPORTED_SHARE_DIVISOR: u64 = 1000;
 const PREFIX_LEN_MAX: usize = 64;
 const ID_LEN_MIN: usize = 16;
@@ -25,8 +27,9 @@ const ID_LEN_MAX: usize = 256;
 /// Words in a prefix which indicate that a key is not a session, even though it ends with a generated ID.
 const NON_SESSION_WORDS: [&[u8]; 6] = [b"lock", b"mutex", b"limit", b"throttle", b":expires:", b":index:"];
 
-/// Counts created keys by prefix, using the Misra-Gries algorithm. The counts are exact for up to
-/// `TRACKED_FAMILIES_MAX` families, and are lower bounds beyond that.
+/// Counts newly created keys by prefix, to find the most common prefixes in bounded memory (the Misra-Gries
+/// algorithm). The counts are exact for up to `TRACKED_KEY_FAMILIES_MAX` distinct prefixes, and are lower
+/// bounds beyond that.
 #[derive(Debug, Default)]
 pub(crate) struct KeyFamilyCounter {
     counts: BTreeMap<String, u64>,
@@ -34,7 +37,8 @@ pub(crate) struct KeyFamilyCounter {
 }
 
 impl KeyFamilyCounter {
-    /// Counts a newly created key that has no logout rule.
+    /// Counts a newly created key under its prefix, if its name looks like that of a session. The caller
+    /// passes only keys that no logout rule protects against stale writes.
     pub(crate) fn record(&mut self, name: &[u8]) {
         let Some(prefix) = session_prefix(name) else { return };
         self.total_keys += 1;
@@ -52,8 +56,8 @@ impl KeyFamilyCounter {
         }
     }
 
-    /// Returns the prefix and the key count of each large family, largest first. The prefix is empty for keys
-    /// that consist only of an ID.
+    /// Returns the most common key prefixes with their key counts, in descending order of count. The prefix
+    /// is empty for keys that consist only of an ID.
     pub(crate) fn largest_families(&self) -> Vec<(String, u64)> {
         let threshold = REPORTED_KEYS_MIN.max(self.total_keys / REPORTED_SHARE_DIVISOR);
         let large = self.counts.iter().filter(|(_, count)| **count >= threshold);
@@ -90,8 +94,8 @@ fn has_non_session_word(prefix: &[u8], id: &[u8]) -> bool {
     has_lock_suffix || NON_SESSION_WORDS.iter().any(|word| contains(lowercase, word))
 }
 
-/// Removes leading words, such as `_oauth2_proxy-`, from a key segment. Splitting at `_` and `-` is not
-/// enough, because IDs can contain those characters too.
+/// Removes leading words, such as `_oauth2_proxy-`, from part of a key name, which leaves the generated ID.
+/// Simply splitting at `_` and `-` would not work, because IDs can contain those characters too.
 fn strip_leading_words(mut segment: &[u8]) -> &[u8] {
     while !is_uuid(segment) {
         let separator = segment.iter().skip(1).position(|byte| matches!(byte, b'_' | b'-'));

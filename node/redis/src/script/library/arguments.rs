@@ -8,7 +8,8 @@ use mlua::{Lua, LuaString, MultiValue, Value};
 use crate::script::number::truncate_to_i64;
 use crate::script::{errors, limits};
 
-/// The arguments of a library function. Positions start at 1, as in Lua's messages.
+/// The arguments that a script has passed to a Lua library function. Positions start at 1, as in Lua's error
+/// messages.
 pub(super) struct Arguments<'a> {
     lua: &'a Lua,
     function_name: &'static str,

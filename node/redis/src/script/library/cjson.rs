@@ -13,11 +13,12 @@ use crate::script::limits;
 use crate::script::number::format_significant_digits;
 use crate::script::values::as_number;
 
-/// The maximum nesting depth for encoding, which matches the limit that `serde_json` applies when decoding.
+/// The maximum nesting depth that `cjson.encode` accepts. It matches the limit that `serde_json` applies when
+/// decoding.
 const DEPTH_MAX: usize = 127;
 const SIGNIFICANT_DIGITS: usize = 14;
-/// The maximum length of an array that may have any number of missing elements. Longer arrays must be at
-/// least half full.
+/// The length up to which `cjson.encode` accepts an array with any number of missing elements. In a longer
+/// array, at least half of the elements must be present.
 const SPARSE_LENGTH_MAX: usize = 10;
 
 pub(super) fn create(lua: &Lua) -> mlua::Result<Table> {

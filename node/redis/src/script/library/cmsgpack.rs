@@ -41,8 +41,8 @@ pub(super) fn create(lua: &Lua) -> mlua::Result<Table> {
     Ok(library)
 }
 
-/// Appends the MessagePack encoding of `value` to `out`. The casts to `u32` are safe because the memory limit
-/// bounds all lengths.
+/// Appends the MessagePack encoding of `value` to `out`. Lengths always fit in a `u32`, because the script
+/// memory limit is far below 4 GiB.
 fn pack(lua: &Lua, value: &Value, depth: usize, out: &mut Vec<u8>) -> mlua::Result<()> {
     limits::check(lua)?;
     match value {
@@ -83,8 +83,9 @@ struct Decoder<'a> {
 }
 
 impl<'a> Decoder<'a> {
-    /// Runs `read` on the remaining input, and reports any failure as truncated input. No other failure is
-    /// possible, because the caller checks the type marker first.
+    /// Applies the decoding function `read` to the remaining input, and reports any failure as truncated
+    /// input. No other failure is possible, because the caller has already checked the value's MessagePack
+    /// type.
     fn read<T, E>(&mut self, read: impl FnOnce(&mut &'a [u8]) -> Result<T, E>) -> mlua::Result<T> {
         read(&mut self.input).map_err(|_| error_with_position(self.lua, TRUNCATED_INPUT_ERROR))
     }

@@ -17,11 +17,12 @@ use arguments::Arguments;
 pub(super) use random::reset_random_seed;
 pub(super) use search::create as create_search;
 
-/// The maximum number of values that one library function returns. mlua can reference only about 8,000 Lua
-/// objects at a time.
+/// The maximum number of values that one Lua library function may return. The limit is needed because the
+/// `mlua` crate can reference only about 8,000 Lua objects at a time.
 const RESULTS_MAX: usize = 4_000;
 
-/// Creates all libraries, and returns them in a table under their global names.
+/// Creates the Lua libraries that Redis provides to scripts, such as `cjson` and `redis`. Returns a table
+/// that maps each library's global name to the library.
 pub(super) fn create_all(lua: &Lua) -> mlua::Result<Table> {
     let math: Table = lua.globals().get("math")?;
     random::install(lua, &math)?;
@@ -45,8 +46,8 @@ fn define_function<R: IntoLuaMulti>(
     library.raw_set(name, function)
 }
 
-/// Fails if an encoder's buffer exceeds the script memory limit. Lua does not track these buffers, because
-/// they are outside its heap.
+/// Fails if an output buffer of `bytes` bytes exceeds the script memory limit. Libraries such as `cjson` need
+/// this check because their buffers are outside Lua's heap, where Lua does not count them.
 fn check_buffer_size(lua: &Lua, bytes: usize) -> mlua::Result<()> {
     if bytes > MEMORY_BYTES_MAX { Err(errors::error_with_position(lua, "not enough memory")) } else { Ok(()) }
 }

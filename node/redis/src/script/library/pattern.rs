@@ -12,7 +12,8 @@ const CAPTURES_MAX: usize = 32;
 const DEPTH_MAX: usize = 200;
 const STEPS_PER_DEADLINE_CHECK: usize = 4_096;
 
-/// The index at which a match ends, or `None` if there is no match. The error is Lua's error message.
+/// The result of matching a Lua pattern: the text index at which the match ends, or `None` if there is no
+/// match. `Err` contains the error message for the script.
 type MatchResult = Result<Option<usize>, &'static str>;
 
 #[derive(Clone)]
@@ -34,7 +35,8 @@ pub(super) struct Matcher<'a> {
 }
 
 impl<'a> Matcher<'a> {
-    /// Creates a matcher. If `may_anchor` is false, a leading `^` is an ordinary character, as in `gmatch`.
+    /// Creates a matcher for `pattern` in `text`. If `may_anchor` is false, a leading `^` is an ordinary
+    /// character instead of an anchor, as in Lua's `string.gmatch`.
     pub(super) fn new(
         text: &'a [u8],
         pattern: &'a [u8],
@@ -72,7 +74,8 @@ impl<'a> Matcher<'a> {
         Ok(None)
     }
 
-    /// Counts matching steps, and periodically fails if the script has run out of time.
+    /// Records that the matcher has done `steps` more units of work. After every `STEPS_PER_DEADLINE_CHECK`
+    /// steps, checks the script's deadline and fails if it has passed.
     pub(super) fn charge_steps(&mut self, steps: usize) -> Result<(), &'static str> {
         self.steps_since_check += steps;
         if self.steps_since_check >= STEPS_PER_DEADLINE_CHECK {
@@ -84,7 +87,8 @@ impl<'a> Matcher<'a> {
         Ok(())
     }
 
-    /// Calls `match_rest` one recursion level deeper, and fails beyond `DEPTH_MAX`.
+    /// Matches the rest of the pattern in a recursive call. Fails if the recursion would become deeper than
+    /// `RECURSION_DEPTH_MAX`.
     fn match_nested(&mut self, text_index: usize, pattern_index: usize) -> MatchResult {
         if self.depth == DEPTH_MAX {
             return Err("pattern too complex");
@@ -256,8 +260,9 @@ impl<'a> Matcher<'a> {
         Ok(None)
     }
 
-    /// Matches a `%f[set]` frontier: the byte at `text_index` is in the set, and the previous byte is not.
-    /// Both ends of the text count as zero bytes. Returns the pattern index after the set.
+    /// Matches Lua's frontier pattern `%f[set]`, which requires that the byte at `text_index` is in the set
+    /// and the previous byte is not. Positions outside the text count as zero bytes. On a match, returns the
+    /// pattern index after the set.
     fn match_frontier(&mut self, text_index: usize, pattern_index: usize) -> MatchResult {
         let set = self.parse_class(pattern_index)?;
         let is_in_set = |byte: Option<&u8>| is_in_class(set, byte.copied().unwrap_or(0));
@@ -294,8 +299,9 @@ fn is_in_set(mut members: &[u8], byte: u8) -> bool {
     }
 }
 
-/// Returns whether `byte` is in the class `%name`, as `<ctype.h>` defines it for the C locale. An uppercase
-/// name negates the class.
+/// Returns whether `byte` is in a predefined Lua character class, such as `%d` for digits. `name` is the
+/// letter after the `%`, and an uppercase letter negates the class. The classes follow `<ctype.h>` in the C
+/// locale.
 fn is_in_named_class(name: u8, byte: u8) -> bool {
     let is_member = match name.to_ascii_lowercase() {
         b'a' => byte.is_ascii_alphabetic(),

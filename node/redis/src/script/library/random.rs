@@ -18,15 +18,16 @@ const SEED_LOW_BITS: u64 = 0x330E;
 const DEFAULT_SEED: u64 = 0x1234_ABCD;
 const OUTPUT_MAX: u64 = i32::MAX as u64;
 
-/// The generator state for scripts that have not called `math.randomseed`. It is global because script
-/// threads are short-lived. Concurrent scripts may get the same number.
+/// The state of the random number generator for scripts that have not called `math.randomseed`. It is global
+/// instead of thread-local, because the threads that run scripts are short-lived and each new thread would
+/// restart the sequence. Concurrent scripts may get the same number.
 static SHARED_STATE: AtomicU64 = AtomicU64::new(DEFAULT_SEED << 16 | SEED_LOW_BITS);
 
 thread_local! {
     static SEEDED: Cell<Option<u64>> = const { Cell::new(None) };
 }
 
-/// Discards the previous script's seed.
+/// Discards any seed that the previous script on this thread set with `math.randomseed`.
 pub(in crate::script) fn reset_random_seed() {
     SEEDED.set(None);
 }

@@ -74,8 +74,8 @@ fn reply_table(
     }
 }
 
-/// Adds an error code to `message` if it needs one. As in Redis, the first of several words is the code, and
-/// a single word gets the code `ERR`.
+/// Formats `message` as a Redis error, which must start with an error code. As in Redis, if `message` has
+/// several words, its first word is used as the code. A single word gets the prefix `ERR`.
 fn with_error_code(message: &str) -> String {
     let message = message.strip_prefix('-').unwrap_or(message);
     let (code, text) = message.split_once(' ').unwrap_or(("ERR", message));

@@ -56,8 +56,8 @@ fn find(lua: &Lua, arguments: &Arguments<'_>) -> mlua::Result<MultiValue> {
         .map_or_else(no_match, |start| prepend_positions(start..start + pattern.len(), MultiValue::new())))
 }
 
-/// Searches Lua argument 1 (the text) for argument 2 (the pattern), starting at argument 3. Passes the first
-/// match to `build_results`, or returns nil if there is none.
+/// Finds the first match for a Lua call whose arguments are a text, a pattern and an optional start position.
+/// Returns the values that `build_results` creates from the match, or nil if there is no match.
 fn find_first_match(
     lua: &Lua,
     arguments: &Arguments<'_>,
@@ -80,7 +80,8 @@ fn find_first_match(
     }
 }
 
-/// Implements `string.gsub` for a replacement string.
+/// Implements Lua's `string.gsub` for the case in which the replacement is a string, rather than a table or a
+/// function.
 fn substitute(lua: &Lua, arguments: &Arguments<'_>) -> mlua::Result<(mlua::LuaString, usize)> {
     let text = arguments.string(1)?.as_bytes();
     let pattern = arguments.string(2)?.as_bytes();
@@ -113,8 +114,8 @@ fn substitute(lua: &Lua, arguments: &Arguments<'_>) -> mlua::Result<(mlua::LuaSt
     Ok((lua.create_string(out)?, count))
 }
 
-/// Converts Lua argument 3, the start position, to a zero-based index. Lua positions start at 1, and negative
-/// positions count from the end.
+/// Returns the zero-based index at which a string search starts, from the third argument of the Lua call. Lua
+/// positions start at 1, and negative positions count from the end.
 fn start_index(arguments: &Arguments<'_>, length: usize) -> mlua::Result<usize> {
     let position = if arguments.value(3).is_nil() { 1 } else { arguments.integer(3)? };
     let index = if position < 0 { position + length as i64 } else { position - 1 };
@@ -140,8 +141,9 @@ struct PatternMatch<'a> {
 }
 
 impl PatternMatch<'_> {
-    /// Returns capture `index`: `Ok` with its text, or `Err` with the position for a position capture. If the
-    /// pattern has no captures, capture 0 is the whole match.
+    /// Returns the capture with the given zero-based `index`. The inner result is `Ok` with the captured
+    /// text, or `Err` with the one-based position for Lua's position capture `()`. If the pattern has no
+    /// captures, index 0 returns the whole match.
     fn capture(&self, index: usize) -> mlua::Result<Result<&[u8], usize>> {
         match self.captures.get(index) {
             Some(Capture::Text(range)) => Ok(Ok(&self.text[range.clone()])),

@@ -33,8 +33,8 @@ enum FieldKind {
     Unsigned,
     Float,
     Padding,
-    /// A fixed-size string. Size 0 means the whole string when packing. When unpacking, it means that the
-    /// previous value is the length.
+    /// A fixed-size string, which is the format option `c`. A size of 0 is special: `struct.pack` writes the
+    /// whole string, and `struct.unpack` uses the previously unpacked value as the length.
     FixedString,
     NulTerminatedString,
 }

@@ -23,18 +23,19 @@ use sojourn_base::env::Now;
 use sojourn_model::session::ReplicaId;
 use sojourn_storage::engine::{ClockState, ClockVerdict};
 
-/// The limits against which a node checks its wall clock, known before it has contacted any peer.
+/// The limits against which a node checks its wall clock. They come from the node's configuration and disk,
+/// not from its peers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ClockBounds {
-    /// The maximum permitted offset between clocks, in milliseconds.
+    /// The maximum permitted clock skew between nodes, in milliseconds.
     pub offset_max_ms: u64,
     /// The latest wall-clock time recorded on this node's disk before startup, in milliseconds since the Unix
     /// epoch. 0 if the disk has none.
     pub wall_ms_min: u64,
 }
 
-/// How long a skewed clock must stay within the offset limit before it is trusted again. A clock that comes
-/// well within the limit is trusted immediately.
+/// How long a skewed clock must stay within the skew limit before it is trusted again. A clock whose skew
+/// drops to 75% of the limit is trusted immediately.
 const PROBATION_PERIOD: Duration = Duration::from_secs(10);
 
 /// An estimate of a peer's wall clock, derived from its last heartbeat.
@@ -51,7 +52,7 @@ struct PeerClockEstimate {
 struct MedianClock {
     /// How far the median is ahead of the local clock, in milliseconds.
     ahead_ms: i64,
-    /// Whether a majority of the clocks is within the permitted offset of the median.
+    /// Whether a majority of the nodes' clocks is within the permitted skew of the median.
     has_majority: bool,
     /// The offset of the clock that differs most from the local clock, in milliseconds. Positive if that
     /// clock is ahead.
@@ -64,18 +65,21 @@ pub(super) struct ClockMonitor {
     estimate_age_max: Duration,
     majority_wait_deadline: Duration,
     estimates: BTreeMap<ReplicaId, PeerClockEstimate>,
-    /// The value of [`Now::wall_minus_monotonic_ms`] at startup.
+    /// The local wall clock minus the monotonic clock at startup, in milliseconds. It is the baseline for
+    /// detecting clock jumps until a majority of nodes has agreed on the time.
     startup_wall_offset_ms: i64,
-    /// The correct value of wall clock minus monotonic clock according to the last majority, in milliseconds.
+    /// The wall-clock time on which a majority of nodes last agreed, minus the local monotonic clock, in
+    /// milliseconds. `None` if there has been no agreement.
     agreed_wall_offset_ms: Option<i64>,
-    /// When the local clock returned to within the offset limit, if it is still marked as skewed.
+    /// The monotonic time at which a skewed local clock came back within the skew limit. `None` unless the
+    /// clock is within the limit but not yet trusted again.
     probation_since: Option<Duration>,
     verdict: ClockVerdict,
 }
 
 impl ClockMonitor {
-    /// Creates a monitor that discards peer estimates older than `age_max`, and waits for a first majority
-    /// until `waits_until`.
+    /// Creates a monitor that discards estimates of peers' clocks after `estimate_age_max`. Until
+    /// `majority_wait_deadline`, it waits for a majority of nodes to agree on the time.
     pub(super) fn new(
         bounds: ClockBounds,
         estimate_age_max: Duration,
@@ -99,7 +103,7 @@ impl ClockMonitor {
         }
     }
 
-    /// Returns the verdict of the last evaluation.
+    /// Returns the most recent verdict on whether the local clock can be trusted.
     pub(super) fn verdict(&self) -> ClockVerdict {
         self.verdict
     }
@@ -128,8 +132,9 @@ impl ClockMonitor {
         self.estimates.retain(|peer, _| is_peer(*peer));
     }
 
-    /// Evaluates the local clock, and returns the new verdict if it has changed. The only node of a cluster
-    /// has no peers to compare with, so it discards any earlier agreement.
+    /// Checks whether the local clock can be trusted, and returns the new verdict if it has changed. If
+    /// `is_only_node` is `true`, there are no peers to compare with, so the time that earlier peers agreed on
+    /// is discarded.
     pub(super) fn evaluate(&mut self, now: Now, is_only_node: bool) -> Option<ClockVerdict> {
         self.estimates.retain(|_, estimate| {
             now.monotonic.saturating_sub(estimate.measured_at) <= self.estimate_age_max
@@ -157,8 +162,8 @@ impl ClockMonitor {
         (std::mem::replace(&mut self.verdict, verdict) != verdict).then_some(verdict)
     }
 
-    /// Returns the median of all clocks, or `None` if there are no peer estimates. For an even number of
-    /// clocks, picks whichever of the middle two is closer to the local clock.
+    /// Returns the median of the local clock and the peers' clocks, or `None` if no peer's clock is known.
+    /// For an even number of clocks, picks whichever of the middle two is closer to the local clock.
     fn median_clock(&self, local_offset_ms: i64) -> Option<MedianClock> {
         if self.estimates.is_empty() {
             return None;
@@ -176,9 +181,11 @@ impl ClockMonitor {
         Some(MedianClock { ahead_ms, has_majority, largest_offset_ms })
     }
 
-    /// Evaluates the local clock against the last agreed time, or the startup time, because there is no
-    /// majority now. `disputed_ms` is the offset of the peer clock that differs most, if any peer has
-    /// reported its clock.
+    /// Checks the local clock when no majority of nodes agrees on the time. The baseline is the last agreed
+    /// time or, failing that, the local time at startup.
+    ///
+    /// `disputed_ms` is the offset of the peer clock that differs most, or `None` if no peer has reported its
+    /// clock.
     fn verdict_without_majority(&self, disputed_ms: Option<i64>, now: Now) -> ClockVerdict {
         let expected_ms = self.agreed_wall_offset_ms.unwrap_or(self.startup_wall_offset_ms);
         let drift_ms = now.wall_minus_monotonic_ms().saturating_sub(expected_ms);
@@ -199,14 +206,15 @@ impl ClockMonitor {
         ClockVerdict { state, offset_ms, expected_ms: Some(expected_ms) }
     }
 
-    /// Returns whether `wall_ms` is behind the latest time recorded on disk by more than the permitted
-    /// offset.
+    /// Returns whether `wall_ms` is behind the latest time recorded on disk by more than the permitted clock
+    /// skew.
     fn is_behind_disk(&self, wall_ms: u64) -> bool {
         wall_ms.saturating_add(self.bounds.offset_max_ms) < self.bounds.wall_ms_min
     }
 
-    /// Returns the offset limit that currently applies, in milliseconds. To prevent flapping, a skewed clock
-    /// has a 25% tighter limit until its probation period is over.
+    /// Returns the clock skew limit that currently applies, in milliseconds. To prevent flapping, the limit
+    /// is 25% tighter for a clock that is marked as skewed, until it has stayed within the normal limit for
+    /// `SKEW_RECOVERY_PERIOD`.
     fn effective_offset_max_ms(&self, now: Duration) -> u64 {
         let has_passed_probation =
             self.probation_since.is_some_and(|since| now.saturating_sub(since) >= PROBATION_PERIOD);

@@ -16,21 +16,23 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use super::{Core, EventContext, GossipHashes, LocalState, Message};
 
-/// The digest of each partition's records.
+/// A hash of all records in each partition, by partition.
 pub(crate) type PartitionDigests = BTreeMap<Partition, u128>;
 
-/// How long a digest mismatch must last before it is repaired, in multiples of `gossip_stall_ms`. Until then,
-/// in-flight entries may still resolve it.
+/// How long a partition's record hash must differ from a peer's before the partition is repaired, in
+/// multiples of `gossip_stall_ms`. Until then, in-flight entries may still resolve the difference.
 const REPAIR_DELAY_STALL_INTERVALS: u32 = 5;
 
-/// How many consecutive comparisons must find a mismatch before it is repaired.
+/// How many consecutive comparisons must find that a partition's record hash differs from a peer's before the
+/// partition is repaired.
 const MISMATCH_OBSERVATIONS_MIN: u32 = 3;
 
-/// The maximum number of times that the repair delay is doubled. With default settings, this caps the delay
-/// at 85 minutes.
+/// The maximum number of times that the delay before a partition repair is doubled after repairs that changed
+/// nothing. With default settings, this caps the delay at 85 minutes.
 const BACKOFF_DOUBLINGS_MAX: u32 = 10;
 
-/// A partition whose digest differs from a peer's although the version vectors are equal.
+/// Tracks how long a partition's record hash has differed from a peer's, although both nodes have received
+/// the same writes.
 #[derive(Clone, Copy)]
 pub(super) struct DigestMismatch {
     first_observed_at: Duration,
@@ -40,14 +42,15 @@ pub(super) struct DigestMismatch {
 /// The state of a partition's current repair, and the backoff from earlier repairs.
 #[derive(Clone, Copy, Default)]
 pub(super) struct RepairState {
-    /// The local digest at the time a repair transfer was requested. `None` if no repair is pending.
+    /// The hash of the partition's local records when the repair was requested, which later shows whether the
+    /// repair changed anything. `None` if no repair is pending.
     digest_before_transfer: Option<u128>,
     /// The number of consecutive repair transfers that changed nothing.
     ineffective_transfers: u32,
 }
 
 impl Core {
-    /// Returns one hash of the digests of all partitions that are shared with `peer`.
+    /// Returns one combined hash of this node's records in all partitions that it shares with `peer`.
     pub(super) fn digests_hash(&self, peer: ReplicaId, local_state: &dyn LocalState) -> u128 {
         hash_digests(&self.shared_digests(peer, local_state))
     }
@@ -57,8 +60,8 @@ impl Core {
         shared.iter().map(|partition| (*partition, local_state.digest(*partition))).collect()
     }
 
-    /// Compares digest hashes with a peer whose version vectors equal this node's. If the hashes differ,
-    /// replies with the digest of each partition.
+    /// Compares this node's combined record hash with that of a peer that has received the same writes. If
+    /// the hashes differ, sends the peer one record hash per partition.
     pub(super) fn compare_digests(
         &mut self,
         from: ReplicaId,
@@ -77,8 +80,8 @@ impl Core {
         }
     }
 
-    /// Returns the number of partitions whose digests persistently differ from a peer's, including those
-    /// being repaired.
+    /// Returns the number of partitions whose records persistently differ from a peer's, including those that
+    /// are being repaired.
     pub(crate) fn differing_partitions(&self) -> usize {
         let lasting = self
             .digest_mismatches
@@ -90,12 +93,13 @@ impl Core {
         differing.collect::<BTreeSet<_>>().len()
     }
 
-    /// Returns whether any digest differed from the peer's at the last comparison.
+    /// Returns whether the record hash of any partition differed from the peer's at the last comparison.
     pub(super) fn has_digest_mismatch(&self, peer: ReplicaId) -> bool {
         self.digest_mismatches.keys().any(|(other, _)| *other == peer)
     }
 
-    /// Handles a peer's digests: records or clears mismatches, and starts repairs for those that persist.
+    /// Compares a peer's per-partition record hashes with the local ones. Records or clears the mismatches,
+    /// and starts repairs for those that persist.
     pub(super) fn on_digests(
         &mut self,
         from: ReplicaId,
@@ -137,16 +141,16 @@ impl Core {
         self.queued_transfers.entry(partition).or_insert(from);
     }
 
-    /// Cancels a queued repair because its source peer has disconnected. The digests are compared again when
-    /// the peer reconnects.
+    /// Cancels a partition's queued repair after the peer to copy from has disconnected. The records are
+    /// compared again when the peer reconnects.
     pub(super) fn cancel_repair(&mut self, partition: Partition) {
         if let Some(repair) = self.repairs.get_mut(&partition) {
             repair.digest_before_transfer = None;
         }
     }
 
-    /// Updates a partition's repair backoff after a transfer has ended. Does nothing if no repair was
-    /// pending.
+    /// Updates a partition's repair backoff after a transfer has ended. The backoff grows if the transfer
+    /// changed nothing, and is reset otherwise. Does nothing if no repair was pending.
     pub(super) fn record_repair_result(&mut self, partition: Partition, local_state: &dyn LocalState) {
         let Some(repair) = self.repairs.get_mut(&partition) else { return };
         match repair.digest_before_transfer.take() {

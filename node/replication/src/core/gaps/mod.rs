@@ -17,22 +17,24 @@ use sojourn_storage::engine::Gap;
 
 use super::{Core, Effect, EventContext, Message};
 
-/// How long a gap must stay open before peers are queried about it, in multiples of `gossip_stall_ms`. Until
-/// then, push, gossip or catch-up may still fill it.
+/// How long a range of log entries must stay missing before this node asks its peers about it, in multiples
+/// of `gossip_stall_ms`. Until then, normal replication may still deliver the entries.
 const QUERY_DELAY_STALL_INTERVALS: u32 = 5;
 
-/// The maximum number of gaps in one query message.
+/// The maximum number of missing log ranges that this node asks a peer about in one message.
 const GAPS_PER_QUERY_MAX: usize = 256;
 
-/// The tracking state of one unfilled gap in this node's log.
+/// Tracks a range of log entries that this node is missing: when it was first noticed, and which peers lack
+/// it too.
 pub(super) struct OpenGap {
     first_observed_at: Duration,
-    /// The peers that have reported having none of the gap's entries.
+    /// The peers that have reported having none of the missing entries.
     peers_without_entries: BTreeSet<ReplicaId>,
 }
 
 impl Core {
-    /// Queries peers about gaps that have stayed open, and skips the gaps that no peer can fill.
+    /// Asks peers about the ranges of log entries that have been missing for a while, and skips the ranges
+    /// that no peer has.
     pub(super) fn check_gaps(&mut self, context: &mut EventContext<'_>) {
         let open: BTreeSet<Gap> = context.local_state.gaps().into_iter().collect();
         self.open_gaps.retain(|gap, _| open.contains(gap));

@@ -23,17 +23,19 @@ use crate::vectors::PartitionVectors;
 /// The progress of handing over the partitions that are no longer assigned to this node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Handover {
-    /// The number of unassigned partitions that this node still stores.
+    /// The number of partitions that have moved to other nodes, but that this node still stores.
     pub partitions: usize,
-    /// The number of stored, unassigned partitions for which some replica has not yet confirmed having all of
-    /// this node's entries.
+    /// The number of moved partitions for which some replica has not yet confirmed having all of this node's
+    /// log entries.
     pub unconfirmed: usize,
 }
 
 impl Core {
-    /// Sends each connected replica the version vectors of unassigned partitions that it has not confirmed
-    /// yet. Its reply determines which entries to send. Also starts the record comparison for completed
-    /// handovers.
+    /// Continues handing over the partitions that have moved to other nodes.
+    ///
+    /// Sends this node's version vectors to each connected replica that may still lack entries. The replies
+    /// show which entries to send. Once all replicas have the entries, starts the final comparison of
+    /// records.
     pub(super) fn advance_handover(&mut self, context: &mut EventContext<'_>) {
         let unassigned = self.unassigned_vectors(context.local_state);
         for (id, peer) in self.peers.iter().filter(|(_, peer)| peer.link.is_some()) {
@@ -71,8 +73,8 @@ impl Core {
             .collect()
     }
 
-    /// Returns this node's version vectors for the partitions in `peer_vectors`. This includes partitions
-    /// that the peer is handing over, which the two nodes no longer share.
+    /// Returns this node's version vectors for the partitions in `peer_vectors`. These include partitions
+    /// that have moved away from the peer, so that it can tell which entries it must still hand over.
     pub(super) fn handover_reply_vectors(
         &self,
         from: ReplicaId,
@@ -106,8 +108,9 @@ impl Core {
         Handover { partitions: unassigned.len(), unconfirmed }
     }
 
-    /// Returns whether every replica has confirmed, on a link that is still open, that it has all of this
-    /// node's entries of the partition. Always `false` during a layout change.
+    /// Returns whether every replica of the partition has confirmed, on a link that is still open, that it
+    /// has all of this node's log entries. Always returns `false` during rebalancing, which may still be
+    /// reverted.
     fn is_handover_confirmed(&self, partition: Partition, local_state: &dyn LocalState) -> bool {
         let wanted = local_state.seen(partition);
         let mut replicas = self.topology.serving_replicas(partition).peekable();
@@ -141,8 +144,9 @@ impl Core {
         }
     }
 
-    /// Releases the partitions whose records a replica fully has. Skips any partition that was reassigned or
-    /// became unconfirmed during the comparison.
+    /// Handles the final check of the partitions that have moved, and deletes those whose records another
+    /// replica has in full. Keeps a partition if it was assigned back to this node during the check, or if a
+    /// replica's confirmation no longer applies.
     pub(super) fn on_records_compared(
         &mut self,
         compared: Vec<(Partition, RecordComparison)>,

@@ -9,19 +9,20 @@ use sojourn_model::session::{Partition, ReplicaId};
 use super::LEASE_DURATION;
 use crate::core::Core;
 
-/// How long a local write must still wait before it is acknowledged, and whether it has been replicated.
+/// How long a local write must still wait before it is acknowledged to the client, and whether it has been
+/// replicated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WriteAckStatus {
-    /// The monotonic time until which the write must wait, unless the remaining replicas acknowledge it
-    /// sooner.
+    /// The monotonic time at which the write may be acknowledged to the client, even if some replicas have
+    /// not received it.
     pub wait_until: Duration,
     /// Whether another replica has the write in memory, so that it survives a crash of this process.
     pub is_replicated: bool,
 }
 
 impl Core {
-    /// Returns how long this node's write `seq` must wait before it is acknowledged. `written_at` must not be
-    /// earlier than the time at which the write was applied.
+    /// Returns how long the local write with sequence number `seq` must wait before it is acknowledged to the
+    /// client. `written_at` must not be earlier than the time at which the write was applied.
     #[must_use]
     pub fn write_ack_status(
         &self,
@@ -55,7 +56,8 @@ impl Core {
         status
     }
 
-    /// Returns whether a neighbor is acknowledging this node's writes within one lease duration.
+    /// Returns whether node `id` is keeping up with this node's writes: it is not catching up on them from
+    /// the log, and no entry has waited `LEASE_DURATION` for its acknowledgment.
     pub(super) fn is_keeping_up(&self, id: ReplicaId, now: Duration) -> bool {
         let Some(link) = self.peers.get(&id).and_then(|peer| peer.link.as_ref()) else { return false };
         let oldest = link.in_flight.front().into_iter().chain(link.send_queue.front());

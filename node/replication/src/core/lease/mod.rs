@@ -37,93 +37,104 @@ pub use acknowledge::WriteAckStatus;
 use super::{Core, EventContext, Message, startup_connect_timeout};
 use crate::vectors::PartitionVectors;
 
-/// How long a lease is valid. This is also the longest time that a write waits for an unresponsive replica.
+/// How long a lease permits a node to serve Redis reads from its own copy. This is also the longest time that
+/// a write waits for an unresponsive replica.
 pub const LEASE_DURATION: Duration = Duration::from_millis(300);
-/// How long a neighbor must be silent before the other nodes consider it down and continue without it.
+/// How long a node must be silent before the other nodes of its region consider it down and continue without
+/// it.
 pub const NEIGHBOR_TIMEOUT: Duration = Duration::from_millis(500);
-/// How long leases continue to be renewed after [`super::Event::LeasesNeeded`].
+/// How long leases continue to be renewed after the last Redis activity that [`super::Event::LeasesNeeded`]
+/// reported.
 const RENEWAL_IDLE_TIMEOUT: Duration = Duration::from_secs(3);
 const RENEWAL_INTERVAL: Duration = Duration::from_millis(100);
-/// A timer delay above this threshold means that this process was paused. The neighbors' silence during a
-/// pause is not evidence that they are down.
+/// If a timer fires later than this, the process is assumed to have been suspended. Failure detection then
+/// starts over, because this node could not receive messages in the meantime.
 const PAUSE_MIN: Duration = Duration::from_millis(200);
-/// After a pause longer than this, the node drops its ownership claim, because its neighbors may have closed
-/// their links and taken over.
+/// If the process was suspended for longer than this, the node stops acting as the owner that commits Redis
+/// writes. The other nodes of its region may have closed their links and taken over.
 const LONG_PAUSE_MIN: Duration = Duration::from_secs(1);
-/// How long a node may fail to get a usable lease from a neighbor before it gives up ownership of its
-/// partitions.
+/// How long a node may fail to get a usable read lease from another node of its region before it stops
+/// committing Redis writes.
 const UNUSABLE_GRANTS_TIMEOUT: Duration = Duration::from_millis(400);
-/// The maximum number of grants per neighbor that wait for their listed writes. Further grants are merged
-/// into the newest one.
+/// The maximum number of lease grants from one node that can wait for their required writes to arrive.
+/// Further grants are merged into the newest one.
 const PENDING_GRANTS_MAX: usize = 4;
 
-/// A request to a neighbor for a lease.
+/// Asks another node of the region for a lease, which permits the sender to serve Redis reads from its own
+/// copy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LeaseRequest {
     /// The send time on the sender's monotonic clock, in microseconds.
     pub sent_us: u64,
-    /// The ID of the sender's ownership claim, or 0 if it claims nothing.
+    /// The ID of the sender's claim to own partitions, which means to commit their Redis writes. 0 if the
+    /// sender has no claim.
     pub claim_id: u64,
-    /// The sender's version vectors for the partitions in which it still lacks writes that an earlier grant
-    /// listed.
+    /// The sender's version vectors for the partitions in which it still lacks writes that an earlier lease
+    /// grant required.
     pub lagging_vectors: PartitionVectors,
 }
 
 /// The response to a [`LeaseRequest`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LeaseGrant {
-    /// The request's `sent_us`, from which the lease's validity is measured.
+    /// The `sent_at_us` of the lease request. The lease's validity starts at that time, so a slow response
+    /// cannot extend it.
     pub requested_us: u64,
-    /// Whether the sender is unable to open connections to the receiver. If so, it could not forward writes
-    /// to the receiver as an owner.
+    /// Whether the granting node is unable to open connections to the requester. If so, it cannot forward
+    /// Redis writes there, so the requester must not own partitions.
     pub cannot_dial: bool,
-    /// Whether the lease is granted. It is denied if the receiver is so far behind that the sender's writes
-    /// no longer wait for it.
+    /// Whether the lease is granted. It is denied if the requester is so far behind that the granting node's
+    /// writes no longer wait for it.
     pub is_granted: bool,
-    /// The ID of the receiver's ownership claim that the sender had already accepted before this request.
+    /// The ID of the requester's claim to own partitions, as the granting node knew it before this request. 0
+    /// if it knew of no claim.
     pub accepted_claim_id: u64,
-    /// The ID of the sender's ownership claim, or 0 if it claims nothing.
+    /// The ID of the granting node's claim to own partitions, which means to commit their Redis writes. 0 if
+    /// it has no claim.
     pub claim_id: u64,
-    /// The version of the layout that currently serves reads at the sender.
+    /// The version of the layout (assignment of partitions to nodes) that the granting node currently uses
+    /// for reads.
     pub layout_version: u64,
-    /// A hash of this region's replicas in the sender's current layout.
+    /// A hash of how the region's partitions are assigned to nodes, as the granting node sees it.
     pub placement_hash: u64,
-    /// The region's writes that the receiver must have before it uses the lease. Includes only the changes
+    /// The region's writes that the requester must have before it uses the lease. Includes only the changes
     /// since the last grant on this link.
     pub required_writes: PartitionVectors,
 }
 
-/// A snapshot of this node's read and write permissions, and of the region's ownership claims. Times are on
-/// the monotonic clock.
+/// A snapshot of how long this node may read and write Redis keys locally, and of which nodes in the region
+/// may own partitions. Times are on the monotonic clock.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LeaseState {
     /// The time until which this node's replicas are guaranteed to have every acknowledged write of the
     /// region.
     pub read_until: Duration,
-    /// The time until which this node may write to the partitions that it owns.
+    /// The time until which this node may commit Redis writes for the partitions that it owns.
     pub write_until: Duration,
     /// The time until which leases are renewed without further client activity.
     pub renew_until: Duration,
-    /// The nodes of the region that claim ownership, in ascending order.
+    /// The nodes of the region that have claimed the right to commit Redis writes, in ascending order.
     pub claimants: Vec<ReplicaId>,
-    /// The connected neighbors that run an older version without lease support, in ascending order.
+    /// The connected nodes of this region that run an older release without read leases, in ascending order.
     pub nodes_without_lease_support: Vec<ReplicaId>,
 }
 
-/// This node's ownership claim, and its lease state with each neighbor.
+/// This node's claim to commit Redis writes, and the read leases that it exchanges with each other node of
+/// its region.
 #[derive(Debug)]
 pub(super) struct Leases {
     neighbors: BTreeMap<ReplicaId, NeighborLeaseState>,
     is_serving: bool,
-    /// The ID of this node's current ownership claim, or 0 if it claims nothing.
+    /// The ID of this node's current claim to own partitions, which means to commit their Redis writes. 0 if
+    /// it has no claim.
     claim_id: u64,
     last_claim_id: u64,
     renew_until: Duration,
     next_renewal_at: Duration,
-    /// When this process started, or last resumed from a pause.
+    /// The monotonic time at which this process started, or last resumed after being suspended.
     awake_since: Duration,
-    /// The time until which neighbors may still have leases that this node granted before a restart or under
-    /// an earlier placement.
+    /// The monotonic time by which all leases expire that this node granted before it restarted, or before
+    /// the region's partitions were reassigned.
     untracked_leases_until: Duration,
 }
 
@@ -131,28 +142,32 @@ pub(super) struct Leases {
 struct NeighborLeaseState {
     lacks_lease_support: bool,
     is_down: bool,
-    /// Whether the neighbor's last grant on this link reported that it cannot open connections to this node.
+    /// Whether the neighboring node's last lease grant on this link reported that it cannot open connections
+    /// to this node.
     cannot_dial: bool,
-    /// The ID of the neighbor's ownership claim, or 0 if it claims nothing. `None` means unknown, which is
-    /// treated as a claim.
+    /// The ID of the neighboring node's claim to commit Redis writes, or 0 if it has no claim. `None` means
+    /// unknown, in which case the node is assumed to have a claim.
     claim_id: Option<u64>,
-    /// When this node last granted the neighbor a lease.
+    /// The monotonic time at which this node last granted the neighboring node a read lease.
     last_granted_at: Option<Duration>,
-    /// The writes that this node has already listed in its grants on this link.
+    /// The writes that this node's earlier lease grants on this link have required. Later grants omit them.
     listed_writes: PartitionVectors,
-    /// The neighbor's newest grant whose listed writes have all arrived.
+    /// The newest lease from the neighboring node whose required writes have all arrived.
     active_lease: Option<ReceivedGrant>,
-    /// The grants that are not yet in effect, oldest first, each with the writes that it is waiting for.
+    /// The received lease grants that are not yet in effect, oldest first, each with the writes that must
+    /// arrive before it takes effect.
     pending_grants: VecDeque<(ReceivedGrant, PartitionVectors)>,
-    /// When this node sent its oldest unanswered lease request to the neighbor.
+    /// The monotonic time at which this node sent its oldest unanswered lease request to the neighboring
+    /// node.
     unanswered_since: Option<Duration>,
-    /// The time since which none of the neighbor's grants has resulted in a valid lease.
+    /// The monotonic time since which the neighboring node has responded to lease requests without any
+    /// response resulting in a valid lease.
     grants_unusable_since: Option<Duration>,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct ReceivedGrant {
-    /// When the lease expires, or zero if it was denied.
+    /// The monotonic time at which the lease expires, or zero if the lease was denied or cannot be used.
     expires_at: Duration,
     accepted_claim_id: u64,
     withdraws_claim: bool,
@@ -172,7 +187,7 @@ impl Leases {
         }
     }
 
-    /// Returns when the next renewal is due, or `Duration::MAX` if no renewal is needed.
+    /// Returns the monotonic time of the next lease renewal, or `Duration::MAX` if no renewal is needed.
     pub(super) fn wake_at(&self) -> Duration {
         if self.needs_renewal(self.next_renewal_at) { self.next_renewal_at } else { Duration::MAX }
     }
@@ -190,7 +205,8 @@ impl Core {
         self.leases.neighbors.keys().copied()
     }
 
-    /// Returns this node's current read and write permissions, and the region's ownership claims.
+    /// Returns how long this node may read and write Redis keys locally, and which nodes in the region may
+    /// own partitions.
     #[must_use]
     pub fn lease_state(&self) -> LeaseState {
         let leases = &self.leases;
@@ -226,8 +242,8 @@ impl Core {
         state
     }
 
-    /// Updates the set of neighbors from the topology. If the region's placement has changed, invalidates all
-    /// leases, because they apply only to the old placement.
+    /// Updates the set of nodes with which this node exchanges leases. If `is_new_placement` is `true`, the
+    /// region's partitions were reassigned, which invalidates all leases.
     pub(super) fn update_neighbors(&mut self, is_new_placement: bool, now: Duration) {
         let topology = &self.topology;
         let is_neighbor = |id: &ReplicaId| topology.region_of(*id) == Some(topology.region());
@@ -247,8 +263,8 @@ impl Core {
         self.leases.next_renewal_at = now;
     }
 
-    /// Resets a neighbor's per-link lease state after its link has opened or closed. The writes that pending
-    /// grants wait for may have been lost with the old link.
+    /// Resets the lease state for node `id` after its link has opened or closed. Pending grants are
+    /// discarded, because the writes that they require may have been lost with the old link.
     pub(super) fn reset_neighbor(&mut self, id: ReplicaId, is_linked: bool, now: Duration) {
         let Some(neighbor) = self.leases.neighbors.get_mut(&id) else { return };
         neighbor.listed_writes.clear();
@@ -282,8 +298,8 @@ impl Core {
         self.renew_leases(context);
     }
 
-    /// Detects pauses and unresponsive neighbors, and renews leases. `scheduled_at` is when the timer should
-    /// have fired.
+    /// Runs the periodic lease work: detects process pauses and unresponsive nodes, and renews leases.
+    /// `scheduled_at` is when the timer should have fired.
     pub(super) fn tick_leases(&mut self, scheduled_at: Duration, context: &mut EventContext<'_>) {
         let timer_delay = context.now.saturating_sub(scheduled_at);
         if timer_delay > PAUSE_MIN {
@@ -335,8 +351,8 @@ impl Core {
         }
     }
 
-    /// Withdraws this node's ownership claim if it cannot act as an owner. Makes a new claim once it can, and
-    /// has read leases from all neighbors.
+    /// Updates this node's claim to commit Redis writes. Withdraws the claim if the node cannot commit them.
+    /// Makes a new claim once it can, and has read leases from the other nodes of its region.
     pub(super) fn update_claim(&mut self, context: &mut EventContext<'_>) {
         let is_behind = |neighbor: &NeighborLeaseState| {
             let is_long = |since| context.now.saturating_sub(since) > UNUSABLE_GRANTS_TIMEOUT;
@@ -425,8 +441,8 @@ impl Core {
         context.send(to, Message::LeaseGrant(grant));
     }
 
-    /// Sends a neighbor the writes of failed nodes immediately. Gossip would take seconds, during which the
-    /// neighbor could not serve reads.
+    /// Immediately sends node `to` the writes that it lacks from failed nodes of this region. Gossip would
+    /// take seconds, during which that node could not serve reads.
     fn send_writes_of_failed_nodes(
         &mut self,
         to: ReplicaId,
@@ -506,7 +522,7 @@ impl Core {
         self.activate_pending_grants(context);
     }
 
-    /// Activates the pending grants whose listed writes have all arrived.
+    /// Puts received leases into effect once all writes that they require have arrived.
     pub(super) fn activate_pending_grants(&mut self, context: &mut EventContext<'_>) {
         let me = self.topology.me().replica;
         let is_lacking = |partition: &Partition, listed: &mut VersionVector| {
@@ -540,8 +556,8 @@ impl Core {
 }
 
 impl NeighborLeaseState {
-    /// Records the neighbor's ownership claim, which takes effect immediately and cancels pending
-    /// withdrawals. Ignores a `claim` of 0.
+    /// Records the neighboring node's claim to commit Redis writes. The claim takes effect immediately, and
+    /// overrides any withdrawal in a pending lease grant. Ignores a `claim` of 0, which means no claim.
     fn record_claim(&mut self, claim: u64) {
         if claim != 0 {
             self.claim_id = Some(claim);

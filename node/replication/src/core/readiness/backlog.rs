@@ -13,20 +13,23 @@ use crate::vectors::PartitionVectors;
 /// A snapshot of a peer's version vectors, which this node must catch up to.
 pub(super) struct CatchUpTarget {
     pub(super) vectors: PartitionVectors,
-    /// When this node learned that it lacks these entries.
+    /// The monotonic time at which this node learned that it lacks the target's entries.
     pub(super) noticed_at: Duration,
-    /// The earliest time at which the missing entries can have been written.
+    /// The earliest monotonic time at which the missing entries may have been written.
     pub(super) written_after: Duration,
-    /// Whether a recovering node must reach this target before it serves.
+    /// Whether a node that has just started or resumed must receive these entries before it serves requests.
     pub(super) blocks_recovery: bool,
 }
 
-/// The catch-up targets for one peer. The oldest target stays fixed, so that it can be reached even under
-/// constant writes. All later targets are merged into one.
+/// The log entries that one peer has reported and that this node still lacks, as at most two snapshots of the
+/// peer's version vectors.
+///
+/// The older snapshot stays fixed, so that this node can reach it even under constant writes. All later
+/// snapshots are merged into the second one.
 pub(super) struct Backlog {
     pub(super) oldest_target: CatchUpTarget,
     next_target: Option<CatchUpTarget>,
-    /// The number of entries of `oldest_target` that were missing at the last tick.
+    /// The number of entries in `oldest_target` that were missing at the last progress check.
     missing_at_last_tick: u64,
     stalled_for: Duration,
 }
@@ -53,8 +56,8 @@ impl Backlog {
             || self.next_target.as_ref().is_some_and(|newer| newer.blocks_recovery)
     }
 
-    /// Drops the targets that this node has reached, and returns whether any remain. Stops at the first
-    /// partition that is still behind, because this runs after every batch.
+    /// Drops the targets whose entries have all arrived, and returns whether any target remains. This runs
+    /// after every batch, so it saves time by stopping at the first partition that still lacks entries.
     pub(super) fn drop_reached_targets(&mut self, local_state: &dyn LocalState) -> bool {
         loop {
             while let Some(first) = self.oldest_target.vectors.first_entry() {
@@ -79,8 +82,8 @@ impl Backlog {
         counts.fold(0, u64::saturating_add)
     }
 
-    /// Updates and returns how long the oldest target has made no progress. `elapsed` is the time to add if
-    /// nothing has arrived since the last call.
+    /// Updates and returns how long none of the oldest missing entries has arrived. Adds `elapsed` if no
+    /// entry has arrived since the last call, and resets the time to zero otherwise.
     pub(super) fn update_stall_time(&mut self, local_state: &dyn LocalState, elapsed: Duration) -> Duration {
         let missing = self.count_missing(local_state);
         let has_advanced = missing < std::mem::replace(&mut self.missing_at_last_tick, missing);

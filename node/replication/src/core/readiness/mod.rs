@@ -32,30 +32,34 @@ use super::{
 use crate::config::ReplicationConfig;
 use crate::vectors::PartitionVectors;
 
-/// How long a node may keep serving its local data after it learns that it lacks a neighbor's writes.
+/// How long a node may keep serving its local data after it learns that it lacks writes from another node of
+/// its region.
 pub(super) const LAG_MAX: Duration = Duration::from_secs(1);
 
-/// How long a backlog may make no progress before the node stops waiting for its entries.
+/// How long this node waits for missing log entries while none of them arrives. After that, they no longer
+/// keep it from serving.
 const STALL_MAX: Duration = Duration::from_secs(5);
 
-/// The shortest delay between ticks that counts as a process pause, regardless of the heartbeat settings.
-/// Shorter delays are ordinary scheduling noise.
+/// The shortest time between two timer events that counts as a process pause, regardless of the heartbeat
+/// settings. Shorter delays are ordinary scheduling noise.
 const PAUSE_MIN: Duration = Duration::from_secs(2);
 
-/// The state from which this node's serving deadline is computed.
+/// Tracks whether this node's local data is recent enough to serve requests.
 pub(super) struct Readiness {
     recovery: Option<Recovery>,
     last_tick_at: Duration,
-    /// The entries that this node is known to lack, by the peer that reported them.
+    /// The log entries that this node is known to lack, grouped by the peer that reported having them.
     backlogs: BTreeMap<ReplicaId, Backlog>,
-    /// The first missing sequence number of each range that this node has stopped waiting for. Once that
-    /// entry arrives, the node waits for the origin's entries again.
+    /// The first missing sequence number of each partition and origin (writing node) whose entries this node
+    /// has stopped waiting for. Once that entry arrives, the node waits for the origin's entries again.
     abandoned_ranges: BTreeMap<(Partition, Origin), u64>,
-    /// The deadline that was last emitted in [`Effect::SetServingDeadline`].
+    /// The last value that was emitted in [`Effect::SetServingDeadline`], kept so that only changes are
+    /// emitted.
     last_emitted_deadline: Option<Duration>,
 }
 
-/// The phase after a start or a pause, during which the node catches up and does not serve.
+/// The phase after a process start or pause, during which the node catches up with its peers and does not
+/// serve requests.
 struct Recovery {
     /// The time at which the node stops waiting for peers that have not connected.
     connect_deadline: Duration,
@@ -97,11 +101,11 @@ impl Core {
             .fold(self.pause_deadline(), Duration::min)
     }
 
-    /// Returns how old the writes that this node lacks may be. Load balancers use this to choose between
-    /// regions.
+    /// Returns the maximum age of the writes that this node may be missing. Load balancers use this value to
+    /// choose between regions.
     ///
-    /// Unreachable regions count only if they are the majority. Otherwise, one failed region would make all
-    /// other regions look unhealthy.
+    /// Unreachable regions add to the lag only if more than half of all regions are unreachable. Otherwise,
+    /// one failed region would make all other regions look unhealthy.
     #[must_use]
     pub fn replication_lag(&self, now: Duration) -> Duration {
         let mut last_contact = BTreeMap::from([(self.topology.region(), now)]);
@@ -120,14 +124,15 @@ impl Core {
         now.saturating_sub(missing_since.fold(median_contact, Duration::min))
     }
 
-    /// Returns the time by which the next tick must run. If it runs later, the process is considered to have
-    /// been paused.
+    /// Returns the monotonic time by which the next periodic timer event must run. If it runs later, the
+    /// process is considered to have been paused.
     fn pause_deadline(&self) -> Duration {
         self.readiness.last_tick_at + link_silence_max(&self.config).max(PAUSE_MIN)
     }
 
-    /// Closes all links and restarts recovery if the process was paused. Messages that were queued during the
-    /// pause are stale, whereas new links start with the peers' current version vectors.
+    /// If the process was suspended, closes all links and stops serving until this node has caught up again.
+    /// Messages that were queued during the pause are stale, whereas new links start with the peers' current
+    /// version vectors.
     pub(super) fn recover_if_paused(&mut self, context: &mut EventContext<'_>) {
         if context.now < self.pause_deadline() {
             return;
@@ -141,7 +146,8 @@ impl Core {
         self.readiness = Readiness { last_emitted_deadline, ..Readiness::new(&self.config, context.now) };
     }
 
-    /// Records the first version vectors that a peer sent on a link as a target to catch up to.
+    /// Records the first version vectors that a peer sent on a link, so that this node can track when it has
+    /// received all of those entries.
     pub(super) fn track_initial_vectors(
         &mut self,
         from: ReplicaId,
@@ -164,8 +170,9 @@ impl Core {
         self.add_target(from, target, context.local_state);
     }
 
-    /// Records a peer's latest writes as a target to catch up to. Only the peer's own writes count, because
-    /// it can always send those, whereas entries of other origins may lie beyond a gap.
+    /// Records a peer's latest writes, so that this node can track when it has received them. Counts only the
+    /// peer's own writes, which it can always send. It may be unable to send other nodes' writes, because it
+    /// may lack earlier ones.
     pub(super) fn track_peer_writes(
         &mut self,
         from: ReplicaId,
@@ -203,16 +210,18 @@ impl Core {
         }
     }
 
-    /// Drops the backlog of a disconnected peer, which can no longer send the entries. A recovering node
-    /// keeps the backlog, because the link may only have been reset.
+    /// Stops waiting for the entries that a disconnected peer reported, because it can no longer send them. A
+    /// node that is still catching up after a start or pause keeps waiting, because the peer may reconnect
+    /// immediately.
     pub(super) fn drop_backlog(&mut self, peer: ReplicaId) {
         if self.readiness.recovery.is_none() {
             self.readiness.backlogs.remove(&peer);
         }
     }
 
-    /// Extends the serving deadline. Requests stalled entries from their peers again, and abandons those that
-    /// have been stalled for too long.
+    /// Runs the periodic readiness work, which extends the time until which this node may serve. Requests
+    /// missing entries again if they have stopped arriving, and stops waiting for them after
+    /// `CATCH_UP_STALL_TIMEOUT`.
     pub(super) fn tick_readiness(&mut self, context: &mut EventContext<'_>) {
         let elapsed =
             context.now.saturating_sub(std::mem::replace(&mut self.readiness.last_tick_at, context.now));
@@ -251,8 +260,8 @@ impl Core {
         }
     }
 
-    /// Drops the backlogs that have been caught up, and emits the serving deadline if it has changed. Runs
-    /// after every event.
+    /// Recomputes the time until which this node may serve, based on the entries that it still lacks, and
+    /// emits that time if it has changed. Runs after every event.
     pub(super) fn update_serving_deadline(&mut self, context: &mut EventContext<'_>) {
         self.readiness.backlogs.retain(|_, backlog| backlog.drop_reached_targets(context.local_state));
         self.finish_recovery_if_ready(context.now);
@@ -278,7 +287,8 @@ impl Core {
         }
     }
 
-    /// Returns how many entries this node is known to lack, relative to the peer that is furthest ahead.
+    /// Returns how many log entries this node is known to lack, compared with the peer that is furthest
+    /// ahead.
     #[must_use]
     pub fn missing_entries(&self, local_state: &dyn LocalState) -> u64 {
         self.readiness.backlogs.values().map(|backlog| backlog.count_missing(local_state)).max().unwrap_or(0)

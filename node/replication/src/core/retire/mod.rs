@@ -23,17 +23,20 @@ use sojourn_model::session::{Origin, Partition, ReplicaId, RetiredOrigins};
 use super::{Core, Effect, EventContext, LocalState, Message};
 use crate::vectors::PartitionVectors;
 
-/// The time between voting rounds, in multiples of `gossip_stall_ms`.
+/// The time between votes on removing past runs of nodes from the version vectors, in multiples of
+/// `gossip_stall_ms`.
 const ROUND_PERIOD_STALL_INTERVALS: u32 = 5;
 
-/// The retired origins of each partition.
+/// The retired origins of each partition: the past runs of nodes whose writes have reached every replica, and
+/// which version vectors therefore omit.
 pub type PartitionFloors = BTreeMap<Partition, RetiredOrigins>;
 
 #[derive(Default)]
 pub(super) struct RetirementRound {
     round: u64,
     started_at: Duration,
-    /// The proposed floors that no member has rejected in this round.
+    /// The past runs of nodes (origins) that this round proposes to remove from the version vectors. A
+    /// partition is dropped from the proposal as soon as any member rejects it.
     proposed_floors: PartitionFloors,
     pending_voters: BTreeSet<ReplicaId>,
 }
@@ -43,14 +46,16 @@ impl RetirementRound {
         Self { started_at: now, ..Self::default() }
     }
 
-    /// Cancels the current round, because its votes apply to an outdated membership or layout.
+    /// Cancels the current voting round. Called when the membership or the assignment of partitions changes,
+    /// which makes the votes outdated.
     pub(super) fn cancel(&mut self) {
         self.proposed_floors.clear();
     }
 }
 
 impl Core {
-    /// Starts a voting round if one is due, and proposes the origins that can be retired.
+    /// Starts a vote on removing past runs of nodes (origins) from the version vectors, if enough time has
+    /// passed since the last vote.
     pub(super) fn propose_retirement(&mut self, context: &mut EventContext<'_>) {
         let interval = Duration::from_millis(self.config.gossip_stall_ms) * ROUND_PERIOD_STALL_INTERVALS;
         let can_vote = |peer: &super::Peer| peer.link.is_some() && peer.supports_recovery;
@@ -90,8 +95,9 @@ impl Core {
         self.conclude_retirement(context);
     }
 
-    /// Returns whether this node has exactly the entries that `floors` would retire, with none beyond a gap
-    /// or deferred.
+    /// Returns whether this node can remove the origins (past runs of nodes) in `floors` from its version
+    /// vector. It must have exactly the number of entries that `floors` states for them, with none missing or
+    /// held back.
     fn can_accept_floors(
         &self,
         partition: Partition,
@@ -151,8 +157,9 @@ impl Core {
         self.apply_retirement(floors, context);
     }
 
-    /// Handles origins that a peer has retired. This node retires them too if it has their entries, and
-    /// requests a transfer if it lacks some.
+    /// Handles a peer's announcement that it has removed past runs of nodes (origins) from its version
+    /// vectors. This node does the same if it has all of their entries. If it lacks some, it requests a copy
+    /// of the partition.
     pub(super) fn on_origins_retired(
         &mut self,
         from: ReplicaId,
@@ -187,8 +194,9 @@ impl Core {
         }
     }
 
-    /// Sends a peer the floors of each partition in which its version vector counts fewer retired entries
-    /// than this node's.
+    /// Notifies peer `to` of the past runs of nodes (origins) that this node has removed from its version
+    /// vectors. Covers only the partitions in which `peer_vectors` shows that the peer has removed fewer
+    /// entries.
     pub(super) fn send_newer_floors(
         &self,
         to: ReplicaId,

@@ -20,28 +20,32 @@ use sojourn_model::session::{Partition, ReplicaId, VersionVector};
 use super::{Core, EventContext, LocalState, Message};
 use crate::vectors::PartitionVectors;
 
-/// The maximum number of reports per peer and partition that wait for their entries to arrive. Further
-/// reports are merged into the newest one, which can overestimate staleness but never underestimate it.
+/// The maximum number of a peer's reports of new entries that are tracked per partition until those entries
+/// arrive. Further reports are merged into the newest one, which can overestimate staleness but never
+/// underestimate it.
 const PENDING_REPORTS_MAX: usize = 4;
 
-/// Tracks a peer's reports, to compute the last time at which this node had all of the peer's entries.
+/// Computes the last time at which this node had all of a peer's log entries, from the peer's periodic
+/// reports of its latest entries.
 #[derive(Debug, Default)]
 pub(super) struct PeerFreshness {
-    /// The latest time for which the peer has reported all of its entries, on the open link or the previous
-    /// one.
+    /// The latest monotonic time such that the peer has reported every entry that it had at that time. The
+    /// value is kept across reconnects.
     reported_through: Option<Duration>,
     partitions: BTreeMap<Partition, PartitionFreshness>,
-    /// The entries reported since the last heartbeat. The next heartbeat assigns them a time.
+    /// The entries that the peer has reported since its last heartbeat. Its next heartbeat determines the
+    /// time to which the report applies.
     undated_vectors: PartitionVectors,
 }
 
 #[derive(Debug, Default)]
 struct PartitionFreshness {
     is_reported_on_current_link: bool,
-    /// The last time at which this node had all of the peer's entries. Applies only while the partition is
-    /// not fresh as of [`PeerFreshness::reported_through`].
+    /// The last monotonic time at which this node is known to have had all of the peer's entries in the
+    /// partition. It is the fallback while newly reported entries are still missing, or while the peer has
+    /// not reported on the current link.
     last_fresh_at: Option<Duration>,
-    /// The reports whose entries had not all arrived at the last check, oldest first.
+    /// The peer's reports of new entries that had not all arrived at the last check, oldest first.
     pending_reports: VecDeque<PendingReport>,
 }
 
@@ -52,8 +56,8 @@ struct PendingReport {
 }
 
 impl PeerFreshness {
-    /// Discards pending reports when a new link opens, because the peer may have lost the entries that it
-    /// reported. The freshness reached so far is kept.
+    /// Discards the peer's pending reports when a new link opens, because the peer may have crashed and lost
+    /// the reported entries. Keeps the last time at which this node was up to date.
     pub(super) fn reset_for_new_link(&mut self, local_state: &dyn LocalState) {
         self.undated_vectors.clear();
         let until = self.reported_through;
@@ -64,8 +68,8 @@ impl PeerFreshness {
         }
     }
 
-    /// Records the latest entries that the peer has reported. They count once the next heartbeat assigns them
-    /// a time.
+    /// Records the latest entries that the peer has reported. The report takes effect with the peer's next
+    /// heartbeat, which determines the time to which it applies.
     pub(super) fn record_report(&mut self, vectors: PartitionVectors) {
         for (partition, vector) in vectors {
             self.undated_vectors.entry(partition).or_default().merge(vector);
@@ -145,9 +149,9 @@ impl PartitionFreshness {
 }
 
 impl Core {
-    /// Returns, for each region, the last monotonic time at which this node provably had all entries of the
-    /// region's replicas of the partition. The value is `None` if that time is unknown for any of the
-    /// region's replicas.
+    /// Returns how recent this node's copy of the partition is, by region. Each value is the last monotonic
+    /// time at which this node provably had every entry that the region's replicas had. It is `None` if that
+    /// time is unknown for any of those replicas.
     #[must_use]
     pub fn fresh_as_of(
         &self,
@@ -168,8 +172,8 @@ impl Core {
         known.map(|(name, ids)| (name.clone(), ids.iter().map(replica_fresh_as_of).min().flatten())).collect()
     }
 
-    /// Sends a heartbeat, preceded by a report of this node's new entries. `latest_cache` caches the engine's
-    /// vectors across peers.
+    /// Sends peer `to` a report of this node's new entries, followed by a heartbeat. `latest_cache` keeps the
+    /// highest sequence numbers read from the engine, so that heartbeats to several peers can share them.
     pub(super) fn send_heartbeat(
         &mut self,
         to: ReplicaId,
@@ -201,8 +205,8 @@ impl Core {
     }
 }
 
-/// Returns the latest entries that are not yet in `reported`, and adds them to it. A partition that was never
-/// reported is included even if it is empty.
+/// Returns this node's highest sequence numbers in `partitions` that are newer than those in `reported`, and
+/// updates `reported`. A partition that was never reported is included even if it has no entries.
 fn collect_unreported_entries(
     partitions: &[Partition],
     reported: &mut PartitionVectors,

@@ -19,42 +19,47 @@ use sojourn_model::session::{Partition, ReplicaId, VersionVector};
 use super::{Core, Effect, EventContext, LocalState, Message};
 use crate::vectors::PartitionVectors;
 
-/// How long a sync point may make no progress before the records are transferred instead, in multiples of
-/// `gossip_stall_ms`. Such a sync point is assumed to lie beyond a gap that no node can fill.
+/// How long a new replica waits for missing log entries without progress before it copies the partition's
+/// records instead, in multiples of `gossip_stall_ms`. By then, some of the entries are assumed to be lost on
+/// all nodes.
 const TRANSFER_DELAY_STALL_INTERVALS: u32 = 5;
 
-/// How long to wait for the remaining connected replicas after reaching a majority, in multiples of
-/// `gossip_stall_ms`.
+/// How long a new replica that has caught up with a majority of the old replicas waits for the remaining
+/// connected ones, in multiples of `gossip_stall_ms`.
 const STRAGGLER_WAIT_STALL_INTERVALS: u32 = 5;
 
-/// The time between reports of a completed sync to the membership, in multiples of `gossip_stall_ms`.
+/// How often this node repeats its report to the membership module that it has synced its new partitions, in
+/// multiples of `gossip_stall_ms`.
 const REPORT_PERIOD_STALL_INTERVALS: u32 = 2;
 
-/// This node's progress in syncing the partitions that it gains in the next layout.
+/// This node's progress in copying the partitions that rebalancing assigns to it.
 pub(super) struct LayoutSync {
     layout_version: u64,
     partitions: BTreeMap<Partition, PartitionSync>,
     next_report_at: Duration,
 }
 
-/// The sync progress of one partition.
+/// This node's progress in copying one partition that rebalancing assigns to it.
 struct PartitionSync {
-    /// The groups of replicas to sync from. A majority of any one group is sufficient.
+    /// The groups of replicas that the partition can be copied from. Catching up with a majority of any one
+    /// group is sufficient.
     source_groups: Vec<Vec<ReplicaId>>,
     sync_points: BTreeMap<ReplicaId, SyncPoint>,
-    /// When this node first reached the sync points of a majority.
+    /// The monotonic time at which this node had first caught up with a majority of one source group.
     majority_reached_at: Option<Duration>,
     is_synced: bool,
 }
 
-/// The entries that a replica had when it received the sync request, and this node's progress toward them.
+/// The log entries that a source replica had when this node asked to sync from it, and this node's progress
+/// in receiving them.
 struct SyncPoint {
     vector: VersionVector,
     is_reached: bool,
-    /// The number of the sync point's entries that this node lacked at the last check.
+    /// The number of the source replica's entries that this node lacked at the last check.
     missing_count: u64,
     last_progress_at: Duration,
-    /// Whether a transfer from the replica is in progress that started after this sync point was received.
+    /// Whether this node is currently copying the partition's records from the source replica. A copy counts
+    /// only if it started after the replica reported its entries.
     is_transferring: bool,
 }
 
@@ -67,14 +72,15 @@ impl PartitionSync {
         self.sync_points.get(&replica).is_some_and(|point| point.is_reached)
     }
 
-    /// Returns whether this node has reached the sync points of a majority of any one group.
+    /// Returns whether this node has caught up with a majority of the replicas in any one source group. `me`
+    /// counts as caught up.
     fn has_reached_majority(&self, me: ReplicaId) -> bool {
         let reached = |replica: &&ReplicaId| **replica == me || self.has_reached_sync_point(**replica);
         self.source_groups.iter().any(|group| group.iter().filter(reached).count() >= majority(group.len()))
     }
 
-    /// Returns whether the partition is synced. This requires a majority, after which the other connected
-    /// replicas are awaited for at most `straggler_wait`.
+    /// Returns whether the partition is synced. This node must first catch up with a majority of the source
+    /// replicas. It then waits at most `straggler_wait` to catch up with the other connected ones.
     fn check_synced(
         &mut self,
         me: ReplicaId,
@@ -104,8 +110,8 @@ impl SyncPoint {
 }
 
 impl Core {
-    /// Updates the set of partitions to sync from the topology. A new layout version restarts the sync from
-    /// the beginning.
+    /// Determines which partitions rebalancing requires this node to sync. If the target assignment of
+    /// partitions has changed, the sync starts over.
     pub(super) fn plan_sync(&mut self) {
         let layout_version = self.topology.layout_version();
         let partitions = self.topology.partitions_to_sync();
@@ -126,14 +132,16 @@ impl Core {
         }
     }
 
-    /// Notifies all connected peers of the newest layout version that this node knows.
+    /// Sends all connected peers the version of the newest layout (assignment of partitions to nodes) that
+    /// this node knows.
     pub(super) fn announce_layout(&self, context: &mut EventContext<'_>) {
         for (id, _) in self.peers.iter().filter(|(_, peer)| peer.link.is_some()) {
             context.send(*id, Message::LayoutVersion(self.topology.layout_version()));
         }
     }
 
-    /// Requests the missing sync points from connected replicas.
+    /// Asks the connected source replicas for their latest sequence numbers in the partitions that this node
+    /// must sync. Skips the replicas that have already responded.
     pub(super) fn request_sync_points(&self, context: &mut EventContext<'_>) {
         let Some(sync) = &self.layout_sync else { return };
         let mut wanted: BTreeMap<ReplicaId, Vec<Partition>> = BTreeMap::new();
@@ -150,8 +158,8 @@ impl Core {
         }
     }
 
-    /// Responds to a sync request with this node's latest entries. Ignores the request if this node does not
-    /// know the layout yet; the peer retries later.
+    /// Responds to a new replica's sync request with this node's highest sequence numbers. Ignores the
+    /// request if this node does not know `layout_version` yet; the peer retries later.
     pub(super) fn on_sync_request(
         &self,
         from: ReplicaId,
@@ -168,7 +176,8 @@ impl Core {
         context.send(from, Message::SyncPoint { layout_version, vectors });
     }
 
-    /// Records a replica's sync points, and checks whether the sync is complete.
+    /// Records the sequence numbers that this node must reach to catch up with replica `from`, and checks
+    /// whether the sync is complete.
     pub(super) fn on_sync_points(
         &mut self,
         from: ReplicaId,
@@ -254,7 +263,8 @@ impl Core {
         }
     }
 
-    /// Marks a replica's sync point as reached if a transfer from that replica has completed.
+    /// Records the end of a partition transfer from replica `from`. If the transfer is `complete` and started
+    /// after that replica reported its entries, this node has caught up with the replica.
     pub(super) fn record_sync_transfer_end(&mut self, partition: Partition, from: ReplicaId, complete: bool) {
         if let Some(point) = self.sync_point_mut(partition, from) {
             // A transfer that started before the sync point was received may lack some of its entries, so it
@@ -264,8 +274,8 @@ impl Core {
         }
     }
 
-    /// Returns the number of partitions that this node must sync for the next layout, and how many of them
-    /// are synced. Returns `None` if there is nothing to sync.
+    /// Returns the number of partitions that rebalancing requires this node to sync, and how many of them are
+    /// synced. Returns `None` if there is nothing to sync.
     #[must_use]
     pub fn sync_progress(&self) -> Option<(usize, usize)> {
         let partitions = &self.layout_sync.as_ref()?.partitions;

@@ -76,8 +76,8 @@ pub(in crate::coordinator) fn check_device(device: &str) -> Result<(), Failure> 
         .with("actual", device.len()))
 }
 
-/// Returns how much of a principal a login or logout must load. A session limit needs the whole list, but
-/// also keeps that list short.
+/// Returns which parts of a principal's data a login or logout must load. The whole session list is needed
+/// only to enforce a session limit, and the limit keeps that list short.
 fn scope_for_login(key: Key, sessions_max: usize) -> PrincipalScope {
     if sessions_max > 0 { PrincipalScope::Full } else { PrincipalScope::Session(key) }
 }
@@ -121,10 +121,11 @@ impl Coordinator {
         Ok(principal.sessions_newest_first(now_ms).find(|entry| entry.key == key).map(|entry| entry.login_ms))
     }
 
-    /// Adds a login to its principal's session list, and returns the principal's known global logouts.
+    /// Adds a login to its principal's session list before the session is written. Returns the principal's
+    /// earlier global logouts, which must not revoke this login.
     ///
     /// # Errors
-    /// The engine would reject the write, or the principal has reached the policy's session limit.
+    /// The engine would reject the session write, or the principal has reached the policy's session limit.
     pub(in crate::coordinator) async fn begin_login(
         &self,
         login: &PendingLogin,
@@ -147,8 +148,8 @@ impl Coordinator {
         self.add_to_session_list(&listing, &login.device, login.absolute_deadline_ms, deadline).await
     }
 
-    /// Writes a login's list entry, enforcing the session limit. Returns the principal's known global
-    /// logouts. `deadline_ms` is the session's absolute deadline.
+    /// Adds a session to its principal's session list, and enforces the session limit. Returns the
+    /// principal's earlier global logouts, which must not revoke the session.
     pub(in crate::coordinator) async fn add_to_session_list(
         &self,
         listing: &Listing,
@@ -194,7 +195,8 @@ impl Coordinator {
         Ok(principal.epoch())
     }
 
-    /// Copies a session's list entry into its principal's record for the current period.
+    /// Copies a session's list entry into its principal's newest record. A principal has one record per
+    /// 100-day period, so the entry would otherwise expire with an older record.
     pub(in crate::coordinator) async fn renew_listing(
         &self,
         listing: &Listing,
@@ -236,8 +238,8 @@ impl Coordinator {
         }
     }
 
-    /// Permanently records the eviction of sessions above the limit. If the write fails, they stay invalid
-    /// only while they exceed the limit.
+    /// Permanently revokes the sessions above a principal's session limit by writing `changes` to its record.
+    /// If the write fails, those sessions are invalid only for as long as they exceed the limit.
     pub(super) async fn persist_eviction(&self, namespace: &str, principal: &str, changes: Changes) {
         let deadline = Deadline::after(None, &self.config, &*self.env.clock);
         let resolved_options = ResolvedWriteOptions::default();
@@ -251,7 +253,8 @@ impl Coordinator {
         }
     }
 
-    /// Writes an eviction, and returns the error for the request that found its session evicted.
+    /// Writes a pending eviction, and returns the error to send to the client whose session exceeded the
+    /// session limit.
     pub(in crate::coordinator) async fn evict(&self, eviction: Eviction) -> Failure {
         self.persist_eviction(&eviction.namespace, &eviction.principal, eviction.changes).await;
         revoked_by_principal_error(&SessionEndCause::BySessionsMax)
@@ -282,7 +285,8 @@ impl Coordinator {
         }
     }
 
-    /// Applies `changes` to the principal's record for the current period, creating the record if necessary.
+    /// Applies `changes` to the principal's newest record, creating the record if necessary. A principal has
+    /// one record per 100-day period.
     pub(super) async fn update_principal(
         &self,
         namespace: &str,

@@ -31,7 +31,8 @@ pub(in crate::coordinator) struct DirectoryReader {
     lookups: Arc<Lookups>,
     key_secret: [u8; 32],
     principal_cache: DecodedCache<Principal>,
-    /// Principals that were decoded without their session lists.
+    /// A cache of principals that were decoded without their session lists, for checks that need only the
+    /// logouts.
     logout_cache: DecodedCache<Principal>,
     policy_cache: DecodedCache<Policy>,
     /// The session limits that apply unless a namespace's policy overrides them.
@@ -40,7 +41,8 @@ pub(in crate::coordinator) struct DirectoryReader {
     effective_policies: RwLock<BTreeMap<String, Arc<EffectivePolicy>>>,
 }
 
-/// A namespace's policy and the session limits that result from it, as of one revision of its record.
+/// A namespace's policy and the session limits that result from it, computed from one revision of the
+/// policy's record.
 pub(in crate::coordinator) struct EffectivePolicy {
     pub(in crate::coordinator) policy: Arc<Policy>,
     /// The node's session limits, with the policy applied.
@@ -52,13 +54,14 @@ pub(in crate::coordinator) struct EffectivePolicy {
 /// How much of a principal's data to load.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(in crate::coordinator) enum PrincipalScope {
-    /// Everything, including the whole session list.
+    /// Loads all of the principal's data, including the whole session list.
     Full,
-    /// Only the records that revoke sessions. Most principals have none, which a Bloom filter shows without a
+    /// Loads only the principal's logouts. Most principals have none, which a Bloom filter can show without a
     /// disk read.
     Logouts,
-    /// The logouts, and only the list entries that this session's login or logout needs if there is no
-    /// session limit: its own entry, expired entries, and entries whose login time is not in the past.
+    /// Loads the logouts, and the session list entries needed to log this session in or out when there is no
+    /// session limit. These are the session's own entry, expired entries, and entries whose login time is now
+    /// or later.
     Session(Key),
 }
 
@@ -95,8 +98,8 @@ impl DirectoryReader {
         Policy::key(&self.key_secret, namespace)
     }
 
-    /// Returns a principal, merged from its records for all relevant periods, or `None` if it has no record
-    /// within `scope`.
+    /// Returns a principal's data, merged from its records (one per 100-day period) that can affect live
+    /// sessions. Returns `None` if no record has the data that `scope` selects.
     pub(in crate::coordinator) fn principal(
         &self,
         locator: PrincipalLocator<'_>,
@@ -141,7 +144,8 @@ impl DirectoryReader {
         })
     }
 
-    /// Returns a namespace's effective policy, from the cache if its record has not changed.
+    /// Returns a namespace's policy and the resulting session limits. Uses the cached value unless the
+    /// policy's record has changed.
     pub(in crate::coordinator) fn policy(
         &self,
         namespace: &str,

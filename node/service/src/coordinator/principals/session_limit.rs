@@ -9,11 +9,12 @@ use sojourn_model::session::{Key, SessionView};
 use crate::coordinator::validity::{AccessKind, check_record};
 use crate::coordinator::{Coordinator, Deadline, Denial};
 
-/// How long a listed session may be missing before its entry counts as stale, in milliseconds. The entry is
-/// written before the session, and may also replicate first.
+/// How long after a login its session list entry may exist without the session, in milliseconds. After that,
+/// the entry counts as stale. The delay is needed because the entry is written before the session, and may
+/// also replicate first.
 const MISSING_SESSION_GRACE_MS: u64 = 60_000;
 
-/// The maximum number of list entries that one login checks.
+/// The maximum number of session list entries that one login checks for sessions that have ended.
 const ENTRIES_CHECKED_MAX: usize = 64;
 
 /// Returns how many of a principal's existing sessions must be removed so that one more fits within the
@@ -26,11 +27,11 @@ pub(super) fn excess_session_count(policy: &Policy, existing_count: usize) -> us
 }
 
 impl Coordinator {
-    /// Returns the keys of listed sessions that have expired, were revoked or no longer exist. Starts with
-    /// the oldest login, and returns at most [`excess_session_count`] keys.
+    /// Returns the keys of the sessions in `listed` that have expired, were revoked or no longer exist.
+    /// Starts with the oldest login, and returns at most [`excess_session_count`] keys.
     ///
-    /// A session that has expired here may have been touched in an unreachable region. But if one session has
-    /// to be evicted anyway, it is the best choice.
+    /// A session that has expired on this replica may still be in use in an unreachable region. It is
+    /// returned anyway, because the alternative is to evict a session that is known to be valid.
     pub(super) async fn find_stale_entries(
         &self,
         principal: &Principal,

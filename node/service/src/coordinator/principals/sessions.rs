@@ -30,20 +30,21 @@ pub struct PrincipalName<'a> {
 pub struct ListedSession {
     /// The session key.
     pub key: Key,
-    /// When the principal logged in.
+    /// When the principal logged in, in milliseconds since the Unix epoch.
     pub login_at_ms: u64,
-    /// When the session expires regardless of use.
+    /// When the session expires regardless of use, in milliseconds since the Unix epoch.
     pub absolute_deadline_ms: u64,
     /// The region in which the principal logged in.
     pub region: String,
     /// The device name given at login. Empty if unknown.
     pub device: String,
-    /// When the session was created. 0 if the session's record is unavailable, in which case `last_seen_ms`
-    /// and `level` are also 0.
+    /// When the session was created, in milliseconds since the Unix epoch. 0 if the session's record is
+    /// unavailable, in which case `last_seen_ms` and `level` are also 0.
     pub created_at_ms: u64,
-    /// When the session was last touched, as far as is known.
+    /// When the session was last marked as in use, as far as this node knows, in milliseconds since the Unix
+    /// epoch.
     pub last_seen_ms: u64,
-    /// The login's assurance level.
+    /// The login's assurance level, which says how strongly the user authenticated.
     pub level: u32,
 }
 
@@ -132,8 +133,8 @@ impl Coordinator {
         }
     }
 
-    /// Returns a session's state, or `None` if it has no record. If this node does not serve the partition,
-    /// merges the states of a local quorum.
+    /// Returns a session's encoded state, or `None` if it has no record. If this node does not serve the
+    /// partition, fetches the state from a quorum of this region's replicas and merges the responses.
     pub(super) async fn fetch_session_state(
         &self,
         target: Target,
@@ -224,7 +225,8 @@ impl Coordinator {
         self.commit_principal_revocation(name, changes, options, wait, deadline).await
     }
 
-    /// Writes a revocation to a principal's record, and waits for its receipt.
+    /// Writes a revocation to a principal's record, waits for the regions in `wait`, and reports which
+    /// regions have applied the revocation.
     async fn commit_principal_revocation(
         &self,
         name: PrincipalName<'_>,

@@ -37,12 +37,12 @@ impl IdCipher {
         request_ids_mut(request).for_each(|id| self.decrypt_id(id));
     }
 
-    /// Encrypts the session ID that a create or rotate reply issues.
+    /// Encrypts the new session ID in the reply to a create or rotate request, in place.
     pub fn encrypt_reply(&self, reply: &mut Reply) {
         reply_id_mut(reply).into_iter().for_each(|id| self.encrypt_id(id));
     }
 
-    /// Decrypts the session ID that a create or rotate reply issues.
+    /// Decrypts the new session ID in the reply to a create or rotate request, in place.
     pub(crate) fn decrypt_reply(&self, reply: &mut Reply) {
         reply_id_mut(reply).into_iter().for_each(|id| self.decrypt_id(id));
     }

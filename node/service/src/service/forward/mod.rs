@@ -21,8 +21,9 @@ use crate::coordinator::{Deadline, Operation};
 impl Service {
     /// Forwards a request to `replicas` in turn, and returns the first response.
     ///
-    /// An idempotent request is hedged: if one replica is slow, the request is also sent to the next. Any
-    /// other request goes to a replica that has just proved responsive, if there is one.
+    /// An idempotent request is hedged: if one replica is slow, the request is sent to the next one as well.
+    /// A non-idempotent request cannot be hedged, so it goes to a replica that is known to be responsive, if
+    /// there is one.
     pub(super) async fn forward(
         &self,
         namespace: &str,
@@ -96,8 +97,8 @@ impl Service {
         Err(rejection.unwrap_or_else(no_replica))
     }
 
-    /// Removes and returns the first responsive replica. If none is responsive, they may all just be slow, so
-    /// returns the first one.
+    /// Removes and returns the first responsive replica. If none is responsive, returns the first replica
+    /// anyway, because they may all just be slow.
     async fn pop_responsive_replica(&self, replicas: &mut VecDeque<ReplicaId>) -> Option<ReplicaId> {
         if replicas.len() > 1 {
             for (index, replica) in replicas.iter().enumerate() {

@@ -21,11 +21,12 @@ use crate::access::Role;
 use crate::coordinator::{Attempt, AttemptError, KeyPolicy};
 use crate::service::Permit;
 
-/// What a single-key request must wait for. The attempt has changed nothing, even if it called the handler.
-/// [`KeyService::execute`] does the waiting.
+/// The reason why a single-key request cannot complete on the fast path. The attempt has changed nothing,
+/// even if it called the command's handler. [`KeyService::execute_transaction`] continues the request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Wait {
-    /// The request must go to the key's owner, or wait for a lease.
+    /// This node has no lease (time-limited permission) to read or write the key's partition. The request
+    /// must wait for one, or go to the partition's owner.
     Owner,
     /// A transaction holds the key's lock.
     Lock,
@@ -35,18 +36,21 @@ pub enum Wait {
     Replicas,
     /// The principal's session list must be updated.
     SessionList,
-    /// The key may be in another record, written in data format 5 or under another ID secret, or generations
-    /// are not enabled yet.
+    /// The key's content may be in another record, written in the previous data format or with another secret
+    /// for hashing IDs. Also used for writes until the cluster has switched to the current data format.
     LegacyFormat,
-    /// The cutoff time of a recent flush has not passed yet.
+    /// The namespace was flushed with a cutoff time that is still in the future, so a key that is written now
+    /// would be flushed too.
     Flush,
 }
 
-/// The methods under which a batch's requests are counted in the metrics. `Get` must come first.
+/// The `Method` labels under which a batch's requests are counted in the metrics. `Get` must come first,
+/// because index 0 is counted as reads and the rest as writes.
 const METRIC_METHODS: [Method; 5] =
     [Method::Get, Method::Create, Method::Update, Method::Touch, Method::Revoke];
 
-/// The shared state of consecutive fast-path requests in one namespace. Must not be held across an `await`.
+/// The state that consecutive fast-path requests in one namespace share: the time, the policy and the leases.
+/// It contains a lock guard, so it must not be held across an `await`.
 pub struct Batch<'k> {
     service: &'k KeyService,
     region: RwLockReadGuard<'k, RegionView>,
@@ -61,7 +65,8 @@ pub struct Batch<'k> {
 }
 
 impl KeyService {
-    /// Starts a batch. Returns `None` if this node is not ready, or the namespace's policy is not in memory.
+    /// Starts a batch of fast-path requests. Returns `None` if this node is not ready, or if the namespace's
+    /// policy is not in memory.
     pub fn begin_batch<'k>(&'k self, namespace: &'k str) -> Option<Batch<'k>> {
         let started_at = self.monotonic_now();
         let now_ms = self.coordinator.wall_ms_if_ready().ok()?;
@@ -196,8 +201,8 @@ impl Batch<'_> {
         Ok(method)
     }
 
-    /// Calls `handler` with the key's state under the partition's lock, unless that state cannot be
-    /// determined from memory.
+    /// Calls `handler` with the key's state, under the partition's lock. If the state cannot be determined
+    /// from memory, returns the reason without calling `handler`.
     #[inline]
     fn with_key_view<T>(
         &self,

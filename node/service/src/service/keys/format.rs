@@ -25,7 +25,8 @@ impl KeyService {
         self.generations_enabled.load(Ordering::Relaxed)
     }
 
-    /// Checks for the marker record, and returns whether the cluster has switched to format 6.
+    /// Returns whether the cluster has switched to data format 6, which adds generations to Redis keys. Until
+    /// it has, each call checks for the record that marks the switch.
     pub(super) async fn refresh_generations_enabled(&self) -> bool {
         if !self.generations_enabled()
             && matches!(self.coordinator.engine.read(self.format_marker_key).await, Ok(Some(_)))
@@ -36,8 +37,8 @@ impl KeyService {
         self.generations_enabled()
     }
 
-    /// Switches the cluster to format 6 if every member supports it. Returns whether generations may be
-    /// written.
+    /// Switches the cluster to data format 6 if every member supports it. Returns whether the cluster now
+    /// uses that format, in which Redis keys have generations.
     pub(super) async fn try_enable_generations(&self, deadline: Deadline) -> Result<bool, Failure> {
         if self.refresh_generations_enabled().await || !self.replication.all_support_generations() {
             return Ok(self.generations_enabled());
@@ -46,10 +47,11 @@ impl KeyService {
         Ok(self.refresh_generations_enabled().await)
     }
 
-    /// Retries until the cluster has switched to format 6.
+    /// Switches the cluster to data format 6, retrying until every member supports it.
     ///
-    /// Switching only at the first write would leave a region that is unreachable at that moment on the old
-    /// format, and its deletes would lose to the other regions' generations.
+    /// The switch happens as early as possible instead of at the first write. A region that was unreachable
+    /// at that write would stay on the old format, and the other regions' writes in the new format would
+    /// override its deletes.
     pub async fn upgrade_data_format(&self) {
         let enable = |deadline| self.try_enable_generations(deadline);
         while !matches!(self.coordinator.run_admitted(None, enable).await, Ok(true)) {
@@ -57,8 +59,8 @@ impl KeyService {
         }
     }
 
-    /// Enables generations so that a record that has one can be imported, and returns the limits for that
-    /// record.
+    /// Prepares to import a Redis key record in data format 6, by switching the cluster to that format if
+    /// necessary. Returns the size limits for the record. Fails if some member does not support the format.
     pub async fn prepare_import(
         &self,
         deadline: Deadline,

@@ -23,34 +23,40 @@ use super::transaction::KeySlot;
 use super::{KeyService, KeyStatus, name, wire};
 use crate::coordinator::{Deadline, KeyPolicy};
 
-/// The highest legacy generation that format 5 allowed for one key.
+/// The maximum number of times that data format 5 allowed one key to be reused. Each reuse was stored as a
+/// separate, numbered record, called a legacy generation.
 const LEGACY_GENERATIONS_MAX: u32 = 1 << 20;
 
-/// The result of searching a key's legacy generations for the record to use.
+/// The result of searching for a key's current record among its legacy generations, the numbered records that
+/// data format 5 created for each reuse of the key.
 pub(super) struct LegacyResolution {
     pub(super) legacy_generation: u32,
-    /// The record's version at the time of the search. The fields below are valid only for this version.
+    /// The hash of the found record at the time of the search. `last_ended_status` and
+    /// `absolute_deadline_ms_max` are valid only while the record still has this hash.
     pub(super) version: u64,
-    /// The status of the most recent legacy generation, if none is live.
+    /// If the key is not live in any of its numbered records from data format 5, its status in the most
+    /// recent one.
     pub(super) last_status: Option<KeyStatus>,
-    /// The latest allowed deadline of a new legacy generation, in milliseconds since the Unix epoch. Once the
-    /// earlier ones are garbage-collected, the search can no longer find it.
+    /// The latest absolute deadline that a new record in data format 5 may have, in milliseconds since the
+    /// Unix epoch. The record must not outlive the tombstones of the key's earlier records, because the
+    /// search needs them to find it.
     pub(super) deadline_ms_max: Option<u64>,
 }
 
-/// The record of one legacy generation of a key.
+/// One of the numbered records that data format 5 created for each reuse of a key.
 struct LegacyRecord {
     key: Key,
     record: Bytes,
     status: KeyStatus,
-    /// When the record is garbage-collected, in milliseconds since the Unix epoch. Set only if this legacy
-    /// generation is no longer live.
+    /// When the record will be garbage-collected, in milliseconds since the Unix epoch. Set only for a record
+    /// in data format 5 that is no longer live.
     tombstone_until_ms: Option<u64>,
 }
 
 impl KeyService {
-    /// Points `slot` at the record that has the key's current content, or else at the record that the next
-    /// write must use. `can_reuse_base` says whether a new generation may start in the key's base record.
+    /// Finds which of a key's numbered records from data format 5 has its current content, and points `slot`
+    /// at that record. If none has, points `slot` at the record that the next write must use. If
+    /// `can_reuse_base` is set, that is the key's record number 0.
     pub(super) async fn resolve_legacy_record(
         &self,
         namespace: &Arc<str>,
@@ -115,7 +121,8 @@ impl KeyService {
         Ok(())
     }
 
-    /// Reads one legacy generation of a key, trying each secret that its ID may have been hashed with.
+    /// Reads the record that data format 5 created for reuse number `legacy_generation` of a key. Tries each
+    /// secret with which the record's session ID may have been hashed.
     async fn read_legacy_record(
         &self,
         namespace: &Arc<str>,
@@ -143,8 +150,8 @@ impl KeyService {
         Ok(LegacyRecord { key, record: Bytes::new(), status: KeyStatus::Unknown, tombstone_until_ms: None })
     }
 
-    /// Runs an operation on a node of the previous release. Such a node has no locks, so only the creation of
-    /// a key is exclusive.
+    /// Runs a key operation on a node of the previous release. Such a node has no key locks, so the only
+    /// conflicts that it detects are a concurrent creation or deletion of the key.
     pub(super) async fn send_to_legacy_node(
         &self,
         replica: ReplicaId,
@@ -227,8 +234,8 @@ impl KeyService {
     }
 }
 
-/// Translates a key write into session requests for a legacy node, which clamps the timeouts to what it
-/// supports.
+/// Translates a write to a Redis key into session requests for a node of the previous release. That node
+/// clamps the timeouts to the range that it supports.
 fn legacy_requests(namespace: &str, id: &str, write: KeyWrite, is_unknown: bool) -> Vec<Call> {
     let create = |idle_timeout_ms: u64, absolute_timeout_ms, changes| {
         Call::Create(pb::CreateRequest {

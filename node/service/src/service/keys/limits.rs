@@ -11,8 +11,9 @@ const KEY_BYTES_MAX: usize = 1 << 20;
 const FIELDS_MAX: usize = 4_096;
 const MEMBERS_MAX: usize = 16_384;
 
-/// The limits on one namespace's Redis keys. Keys may be larger than other sessions, so a `[session]` limit
-/// restricts them only if the operator has lowered it or a policy sets it.
+/// The size and TTL limits for one namespace's Redis keys. The default size limits are higher than those for
+/// sessions. A limit from the `[session]` configuration applies only if the operator has lowered it or the
+/// namespace's policy sets it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KeyLimits {
     /// The maximum size of a string or of one hash field's value, in bytes.
@@ -23,7 +24,8 @@ pub struct KeyLimits {
     pub members_max: usize,
     /// The maximum TTL, in milliseconds. If set, it also applies to keys that would otherwise have no TTL.
     pub ttl_ms_max: Option<u64>,
-    /// The maximum lifetime of one generation of a key, in milliseconds.
+    /// The maximum lifetime of a key, in milliseconds. It starts again when the key is deleted and created
+    /// again.
     pub absolute_timeout_ms: u64,
 }
 

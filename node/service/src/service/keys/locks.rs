@@ -50,7 +50,7 @@ impl LockTable {
         (!holders.contains_key(&key)).then(write)
     }
 
-    /// Acquires or renews a lock, and returns whether the transaction already held it.
+    /// Acquires or renews the lock on `key`, and returns whether the transaction already held it.
     ///
     /// # Errors
     /// Another transaction holds the lock. The error is the time until that lock expires.

@@ -20,8 +20,8 @@ use super::record::record_version;
 use super::{KeyService, KeyStatus};
 
 const TICK_INTERVAL: Duration = Duration::from_secs(60);
-/// The tick at which the first pass runs. It is soon after startup, so that nodes that restart daily also run
-/// a pass.
+/// The iteration of the once-a-minute maintenance loop in which long-lived keys are first revalidated. It
+/// comes soon after startup, so that the daily revalidation runs even on nodes that restart every day.
 const FIRST_PASS_TICK: u64 = 10;
 const TICKS_PER_PASS: u64 = 24 * 60;
 const RECORDS_PER_PAGE: usize = 128;
@@ -35,7 +35,8 @@ impl KeyService {
         self.coordinator.env.spawn.spawn("keys.upkeep", Box::pin(run_maintenance_loop(service)));
     }
 
-    /// Revalidates the long-lived keys in all partitions that this node owns.
+    /// Checks every long-lived Redis key in the partitions that this node owns, and permanently ends those
+    /// that a logout or flush has revoked.
     pub(crate) async fn revalidate_owned_keys(&self) -> Result<(), Failure> {
         for partition in (0..Partition::global(self.coordinator.partition_count).0).map(Partition) {
             let mut after = None;
@@ -52,8 +53,8 @@ impl KeyService {
         Ok(())
     }
 
-    /// Writes a logout or flush into a long-lived key's own record, or renews the key's session list entry if
-    /// it is still valid.
+    /// Deletes or expires a long-lived key that a logout or flush has revoked, so that the key stays revoked
+    /// after the logout is forgotten. If the key is still valid, renews its session list entry instead.
     async fn revalidate_key(&self, key: Key, record: &Bytes) -> Result<(), Failure> {
         let coordinator = &self.coordinator;
         let now_ms = coordinator.engine.trusted_wall_ms()?;

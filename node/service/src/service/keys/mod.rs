@@ -60,12 +60,13 @@ pub use sojourn_storage::engine::PREFETCH_BATCH_SIZE;
 /// Describes how a Redis request accesses its keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KeyAccess {
-    /// Whether the request may write. Writes are committed by the partition's owner.
+    /// Whether the request may write. Writes are committed by the partition's owner, which is one replica in
+    /// each region.
     pub may_write: bool,
     /// Whether a key that is unknown in this region is looked up in the other regions. Set for read commands.
     pub needs_lookup: bool,
-    /// Whether to lock the keys before running the request, because it is expensive or should not be
-    /// repeated.
+    /// Whether to lock the keys up front instead of running optimistically. Set for requests that are
+    /// expensive or should not be repeated after a conflict.
     pub needs_locks: bool,
 }
 
@@ -80,8 +81,8 @@ pub(super) struct KeyServiceParts {
     pub(super) id_cipher: IdCipher,
 }
 
-/// Serves Redis keys to this node's clients, and runs other nodes' operations on the partitions that this
-/// node owns.
+/// Serves Redis requests from this node's clients. Also runs the key operations that other nodes send for the
+/// partitions that this node owns.
 pub struct KeyService {
     coordinator: Arc<Coordinator>,
     replication: Arc<Replication>,
@@ -89,7 +90,8 @@ pub struct KeyService {
     id_secrets: IdSecrets,
     id_cipher: IdCipher,
     locks: LockTable,
-    /// The key of the record that marks the cluster's switch to data format 6.
+    /// The key of the record whose existence shows that the cluster has switched to data format 6, which adds
+    /// generations to Redis keys.
     format_marker_key: Key,
     generations_enabled: AtomicBool,
     record_limits: Arc<SessionLimits>,
@@ -121,7 +123,7 @@ impl KeyService {
         &self.access
     }
 
-    /// Returns the identity of this process, for work that no client requested.
+    /// Returns an unrestricted `Caller` that represents this process, for work that no client requested.
     pub fn internal_caller(&self) -> Caller {
         self.access.caller(None)
     }
@@ -131,7 +133,7 @@ impl KeyService {
         &self.coordinator.counters
     }
 
-    /// Returns the node's replication driver.
+    /// Returns the handle to this node's replication subsystem.
     pub fn replication(&self) -> &Arc<Replication> {
         &self.replication
     }
@@ -141,11 +143,12 @@ impl KeyService {
         self.coordinator.check_ready()
     }
 
-    /// Returns the record key for a Redis key name, derived with the current ID secret.
+    /// Returns the key of the record that stores the Redis key `name`, derived with the current secret for
+    /// hashing session IDs.
     pub fn record_key(&self, namespace: &str, name: &[u8]) -> Key {
         let secret = &self.id_secrets.current;
-        // Most key names are their own session ID. Avoid `first_id` for these, because its UTF-8 validation
-        // slows down `GET`.
+        // Most key names are their own session ID. Avoid `base_session_id` for these, because its UTF-8
+        // validation slows down `GET`.
         match name::is_usable_as_session_id(name) {
             true => Key::derive_from_bytes(secret, namespace, name),
             false => Key::derive(secret, namespace, &name::first_id(name)),

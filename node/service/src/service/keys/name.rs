@@ -10,11 +10,11 @@ use sojourn_model::session::secret::has_only_id_characters;
 
 /// The prefix of session IDs that are hashes of a key name.
 const HASHED_ID_PREFIX: &str = "redis-key:";
-/// The allowed lengths of an adopted ID in the gRPC API, in bytes.
+/// The lengths, in bytes, that the gRPC API allows for a session ID that the client supplies.
 const ADOPTED_ID_LENGTHS: std::ops::RangeInclusive<usize> = 22..=256;
 
-/// Returns whether a key name is used unchanged as the session ID, which lets gRPC clients and the CLI find
-/// the key. Such a name is ASCII.
+/// Returns whether a Redis key name can serve unchanged as a session ID, which lets gRPC clients and the CLI
+/// find the key by that name. Such a name is always ASCII.
 #[inline]
 pub(super) fn is_usable_as_session_id(name: &[u8]) -> bool {
     // A name with the hash prefix is hashed too, so that it cannot collide with another key's hashed ID.
@@ -23,13 +23,14 @@ pub(super) fn is_usable_as_session_id(name: &[u8]) -> bool {
         && !name.starts_with(HASHED_ID_PREFIX.as_bytes())
 }
 
-/// Returns the session ID of a key's base record: the name itself if possible, and otherwise its hash.
+/// Returns the session ID under which a Redis key is stored: the key name if it is a valid session ID, and
+/// otherwise a hash of the name.
 pub(super) fn first_id(name: &[u8]) -> Cow<'_, str> {
     if is_usable_as_session_id(name) { String::from_utf8_lossy(name) } else { hashed_id(&[name]).into() }
 }
 
-/// Returns the session ID of a legacy generation. Format 5 stored each reuse of a key as a separate session,
-/// numbered from 0.
+/// Returns the session ID under which data format 5 stored reuse number `legacy_generation` of a key. That
+/// format created a separate session for each reuse, numbered from 0.
 pub(super) fn legacy_generation_id(name: &[u8], legacy_generation: u32) -> Cow<'_, str> {
     let first = first_id(name);
     if legacy_generation == 0 {

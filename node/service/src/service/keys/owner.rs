@@ -17,7 +17,8 @@ use super::write::ApplyOutcome;
 use super::{KeyService, ScanResult, UnacknowledgedWrites};
 use crate::coordinator::{Deadline, KeyPolicy};
 
-/// An operation on keys that have the same owner.
+/// A request to a partition's owner, the replica that commits the partition's Redis writes in its region. All
+/// keys in the request have the same owner.
 #[derive(Clone, Debug)]
 pub(super) struct OwnerRequest {
     pub(super) namespace: Arc<str>,
@@ -38,7 +39,8 @@ pub(super) enum OwnerOperation {
     Abort {
         transaction_id: u64,
     },
-    /// Scans a partition. If the request has a key, the scan resumes after it.
+    /// Scans a partition's records. If `OwnerRequest::record_keys` is not empty, the scan resumes after its
+    /// first key.
     Scan {
         partition: Partition,
         records_max: usize,
@@ -46,7 +48,8 @@ pub(super) enum OwnerOperation {
     },
 }
 
-/// A transaction's writes for one owner, with the record versions that they are based on.
+/// The writes that a transaction sends to one partition owner, with the record versions that the writes are
+/// based on.
 #[derive(Clone, Debug)]
 pub(super) struct CommitRequest {
     pub(super) transaction_id: u64,
@@ -54,19 +57,20 @@ pub(super) struct CommitRequest {
     pub(super) versions: Vec<u64>,
     /// The writes, each with the index of its key in the request.
     pub(super) writes: Vec<(usize, KeyWrite)>,
-    /// Whether other parts of the transaction are already being applied, so that it can no longer be
-    /// restarted.
+    /// Whether the transaction is committed in several requests, some of which may already have been applied.
+    /// Such a transaction can no longer be restarted after a conflict.
     pub(super) is_decided: bool,
 }
 
 #[derive(Debug)]
 pub(super) enum OwnerResponse {
-    /// The records of the requested keys, in order. A large response has only the first few, but at least
-    /// one. A missing record is empty.
+    /// The records of the requested keys, in order, with empty bytes for a missing record. If the records do
+    /// not fit in one message, the response has only the first ones, and always at least one.
     Records(Vec<Bytes>),
     Done,
     ScanPage(ScanResult),
-    /// This node cannot serve the keys right now. Nothing was changed.
+    /// This node has no lease for the keys' partitions, or cannot accept the request right now. Nothing was
+    /// changed.
     NotOwner,
     /// A key is locked, or has changed since it was read. Nothing was changed.
     Conflict,
@@ -107,8 +111,8 @@ impl KeyService {
         partitions
     }
 
-    /// Waits until this node's leases allow it to read the partitions, or to write them if `for_write` is
-    /// set. Returns `false` if it lacks a lease for a partition that it does not own.
+    /// Waits until this node holds leases (time-limited permissions) to read the partitions, or to write them
+    /// if `for_write` is set. Returns `false` if another node owns a partition whose lease is missing.
     async fn wait_for_leases(&self, partitions: &[Partition], for_write: bool) -> bool {
         loop {
             // Subscribe before checking, so that a change between the check and the wait is not missed.
@@ -243,8 +247,9 @@ impl KeyService {
         Ok(OwnerResponse::Done)
     }
 
-    /// Adds the key to its principal's session list before the write, so that no valid session is missing
-    /// from a list. Returns the previous login if the write ends it.
+    /// Adds or renews the key's entry in its principal's session list. This must precede `write`, so that a
+    /// crash cannot leave a valid session unlisted. Returns the key's previous login if `write` ends that
+    /// login.
     async fn update_listing(
         &self,
         namespace: &str,
@@ -287,8 +292,8 @@ impl KeyService {
         }
     }
 
-    /// Applies the commands in order. Returns `None` on success, or a response if nothing was applied and the
-    /// sender should retry.
+    /// Applies the commands in order. Returns `None` on success. Returns `NotOwner` or `Conflict` if nothing
+    /// was applied and the sender should retry.
     async fn apply_all(
         &self,
         commands: &[(Key, Command)],

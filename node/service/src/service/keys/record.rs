@@ -11,10 +11,11 @@ use super::{KeyLimits, KeyStatus};
 
 /// The name of the attribute that stores a Redis string.
 pub const VALUE_ATTRIBUTE: &str = "redis.value";
-/// The name of the attribute that stores the member order of a JSON object whose members are stored
-/// separately.
+/// The name of the attribute that records the order of a JSON object's members, when a Redis string that
+/// contains JSON is stored as one attribute per member.
 pub const MEMBER_ORDER_ATTRIBUTE: &str = "redis.members";
-/// The name of the attribute that stores the key's name, for keys with a listed prefix.
+/// The name of the attribute that stores a key's name, so that `KEYS` and `SCAN` can return it. Only keys
+/// whose prefix is configured for listing have this attribute.
 pub const KEY_NAME_ATTRIBUTE: &str = "redis.key";
 /// The name of the session set that stores the members of a Redis set.
 pub const SET_FIELD: &str = "redis.set";
@@ -36,10 +37,11 @@ pub struct KeyContext<'a> {
 pub struct KeyView<'r> {
     /// Whether the key is live, and if not, why.
     pub status: KeyStatus,
-    /// The key's current generation.
+    /// The key's current generation, a version number that increases when the key is deleted and created
+    /// again.
     pub generation: Generation,
-    /// Whether a new generation may start in this record. `false` if the previous release must still be able
-    /// to read it.
+    /// Whether the key may be created again in this same record, as a new generation. `false` if nodes of the
+    /// previous release, which cannot decode generations, must still be able to read the record.
     pub is_reusable: bool,
     /// The latest allowed absolute deadline for a new record, in milliseconds since the Unix epoch.
     pub deadline_ms_max: Option<u64>,
@@ -49,9 +51,9 @@ pub struct KeyView<'r> {
     pub live: Option<LiveKey<'r>>,
 }
 
-/// The record of a live key.
+/// The record and principal of a Redis key that exists and is valid.
 pub struct LiveKey<'r> {
-    /// The key's record.
+    /// A view of the session record that stores the key.
     pub view: SessionView<'r>,
     /// The key's principal. Empty if no one is logged in.
     pub principal: &'r str,
@@ -81,14 +83,15 @@ impl<'r> KeyView<'r> {
         Self { status, generation, is_reusable: true, deadline_ms_max: None, record, live }
     }
 
-    /// Returns whether format 5 may have stored the key's current content in another record.
+    /// Returns whether the key's current content may be in another record. The previous data format (5)
+    /// created a new record each time that a deleted or expired key was reused.
     pub(super) fn may_have_newer_legacy_record(&self) -> bool {
         self.generation == Generation::NONE
             && !matches!(self.status, KeyStatus::Live { .. } | KeyStatus::Unknown)
     }
 
-    /// Returns a hash that changes whenever the key is written or expires. Equal states have equal encodings,
-    /// so all replicas compute the same version.
+    /// Returns a hash that changes whenever the key is written or expires. All replicas compute the same hash
+    /// for the same state, because the encoding is deterministic.
     pub fn version(&self) -> u64 {
         record_version(self.record) ^ u64::from(self.live.is_some())
     }

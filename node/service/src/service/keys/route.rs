@@ -12,12 +12,13 @@ use super::owner::{OwnerOperation, OwnerRequest, OwnerResponse};
 use super::wire;
 use crate::coordinator::{Deadline, PartitionLocation};
 
-/// The maximum delay before a retry. A change in the region's owners or leases triggers the retry earlier.
+/// The maximum delay before a key operation is retried. The retry happens earlier if the region's partition
+/// owners or leases change.
 const RETRY_DELAY_MAX: Duration = Duration::from_millis(20);
 
 impl KeyService {
-    /// Returns a partition's owner. If all its replicas in this region are down, returns a replica in another
-    /// region, cycling through them as `attempt` increases.
+    /// Returns the replica that commits the partition's Redis writes in this region. If all of the region's
+    /// replicas are down, returns a replica in another region, cycling through them as `attempt` increases.
     pub(super) fn partition_owner(&self, partition: Partition, attempt: usize) -> Owner {
         let owner = self.replication.region_view(self.monotonic_now()).owner(partition);
         if owner != Owner::Unowned {
@@ -36,8 +37,9 @@ impl KeyService {
         Owner::Peer(replicas[attempt % replicas.len()])
     }
 
-    /// Runs an operation that takes no locks: on this replica if its leases allow reads, and otherwise on the
-    /// owner.
+    /// Runs a read or scan that takes no locks. Runs it on this replica if the replica holds a read lease,
+    /// and otherwise on the partition's owner. With `prefers_owner`, the first try goes to the owner either
+    /// way.
     pub(super) async fn read_locally_or_at_owner(
         &self,
         partition: Partition,
@@ -62,8 +64,8 @@ impl KeyService {
         }
     }
 
-    /// Runs an operation on `node`, which may be this node. `ids` are the keys' session IDs, which only a
-    /// commit on a legacy node needs.
+    /// Runs a key operation on `node`, which may be this node. `ids` are the keys' session IDs, which are
+    /// needed only for a commit on a node of the previous release.
     pub(super) async fn send_to_owner(
         &self,
         node: Owner,

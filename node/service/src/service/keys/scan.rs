@@ -18,7 +18,7 @@ use crate::service::Permit;
 const SCAN_RECORDS_MAX: usize = 1_024;
 /// The number of records read from the engine at a time, which bounds a scan's memory use.
 const RECORDS_PER_PAGE: usize = 128;
-/// The number of partitions that are counted concurrently.
+/// The maximum number of partitions whose keys are counted concurrently.
 const CONCURRENT_PARTITIONS_MAX: usize = 16;
 
 /// The names and counts of a namespace's live keys in a range of records.
@@ -26,7 +26,8 @@ const CONCURRENT_PARTITIONS_MAX: usize = 16;
 pub struct ScanResult {
     /// The stored key names, if the scan requested them.
     pub names: Vec<Bytes>,
-    /// The number of keys for each generation tag. Keys without a generation are counted under tag 0.
+    /// The number of keys by the logout rule that applied when they were created, indexed by the rule's tag.
+    /// Index 0 counts the keys that have no recorded rule.
     pub keys_by_tag: [u64; 4],
     /// The number of keys that have no stored name.
     pub unnamed_keys: u64,
@@ -188,8 +189,8 @@ impl KeyService {
     }
 }
 
-/// Counts a key in `scanned` unless it is empty, and adds its name if requested. Returns the length of the
-/// added name in bytes.
+/// Counts a key in `scanned` unless the key has no content, and adds its name if `include_names` is set.
+/// Returns the length of the added name, in bytes.
 fn add_key(scanned: &mut ScanResult, mut key: LiveKey<'_>, include_names: bool) -> Result<usize, Failure> {
     let mut name = None;
     let mut has_content = false;

@@ -10,9 +10,9 @@ use super::{KeyService, ScanResult};
 use crate::access::Role;
 use crate::service::Permit;
 
-/// An estimate stops counting further partitions once it has examined this many records.
+/// The number of examined records after which a key count estimate scans no further partitions.
 const ESTIMATE_SAMPLE_RECORDS: u64 = 10_000;
-/// The maximum number of partitions that an estimate counts concurrently.
+/// The maximum number of partitions that a key count estimate scans concurrently.
 const PARTITIONS_PER_STEP: u16 = 16;
 /// The number of records per local partition that are sampled to discover namespaces.
 const NAMESPACE_SAMPLE_RECORDS: usize = 32;

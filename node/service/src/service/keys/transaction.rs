@@ -31,12 +31,14 @@ use crate::coordinator::{Deadline, KeyPolicy};
 use crate::service::Permit;
 
 const KEYS_MAX: usize = 65_536;
-/// The maximum size of the records that one request holds in memory, in bytes. All large requests on a node
-/// also share a budget of this size.
+/// The maximum total size of the records that one request holds in memory, in bytes. It is also the size of
+/// the memory budget that all large requests on a node share.
 pub(super) const RECORD_BYTES_MAX: usize = 256 << 20;
-/// The record bytes that a request may hold without using the shared memory budget. A single key always fits.
+/// The total size of the records that a request may hold without drawing on the node's shared memory budget,
+/// in bytes. The record of a single key always fits.
 const UNMETERED_RECORD_BYTES: usize = 2 << 20;
-/// The maximum number of times that a script is rerun because it used undeclared keys.
+/// The maximum number of times that a Lua script is rerun because it used keys that it did not declare in
+/// `KEYS`.
 const KEY_DISCOVERY_ROUNDS_MAX: usize = 32;
 /// The number of conflicts after which a request pauses between retries, so that a persistent conflict does
 /// not occupy a core.
@@ -50,7 +52,7 @@ pub enum HandlerOutcome {
     NeedsMoreKeys(Vec<Bytes>),
 }
 
-/// One key of a transaction, with its record and its owner.
+/// One key of a transaction, with its record and the node that commits its writes.
 pub(super) struct KeySlot {
     pub(super) name: Bytes,
     pub(super) key: Key,
@@ -60,7 +62,7 @@ pub(super) struct KeySlot {
     owner: Owner,
 }
 
-/// The state of one slow-path request. Dropping it releases its locks.
+/// The state of one Redis request on the slow path. Dropping the transaction releases its key locks.
 struct Transaction<'a> {
     service: &'a Arc<KeyService>,
     namespace: Arc<str>,
@@ -74,9 +76,9 @@ struct Transaction<'a> {
 }
 
 impl KeyService {
-    /// Calls `handler` on the keys in `names`, which must be distinct, and commits its writes atomically.
-    /// `handler` may be called several times, and only its last result is committed. `wait` is what an
-    /// earlier fast-path attempt returned, if there was one.
+    /// Calls `handler` on the keys in `names`, which must be distinct, and commits the handler's writes
+    /// atomically. `handler` may be called several times, and only its last result is committed. `wait` is
+    /// the reason why the request left the fast path, if it was attempted there.
     pub async fn execute(
         self: &Arc<Self>,
         permit: &Permit<'_>,
@@ -159,8 +161,8 @@ impl Transaction<'_> {
         Ok(())
     }
 
-    /// Reads the keys, calls the handler and commits, retrying after conflicts and owner changes. Returns the
-    /// method to count in the metrics.
+    /// Reads the keys, calls the handler and commits its writes, retrying after conflicts and owner changes.
+    /// Returns the `Method` label under which to count the request in the metrics.
     async fn run_until_committed(
         &mut self,
         permit: &Permit<'_>,
@@ -236,8 +238,8 @@ impl Transaction<'_> {
         Err(wire::malformed_message_error())
     }
 
-    /// Reads the records of all keys, locking them if necessary. Returns when the first lock was requested,
-    /// or `None` if an owner has changed.
+    /// Reads the records of all keys, locking them if necessary. Returns the monotonic time at which locking
+    /// started, from which the locks' TTL is measured. Returns `None` if a key's owner has changed.
     async fn read_and_lock_keys(
         &mut self,
         access: &mut KeyAccess,
@@ -319,8 +321,8 @@ impl Transaction<'_> {
         Ok(())
     }
 
-    /// Groups the slot indexes by owner, in the global lock order: by the owner's replica ID, and then by
-    /// key.
+    /// Groups the indexes of the transaction's keys by owner. The result is sorted by the owner's replica ID
+    /// and then by key, which is the lock order that prevents deadlocks.
     fn group_by_owner(&self) -> Vec<(Owner, Vec<usize>)> {
         let mut groups = BTreeMap::new();
         for (index, slot) in self.slots.iter().enumerate() {
@@ -354,8 +356,8 @@ impl Transaction<'_> {
         Ok(statuses)
     }
 
-    /// Redirects the slots whose content may be in another record, because of format 5 or a rotated ID
-    /// secret. Returns whether the keys must be read again.
+    /// Finds the right record for each key whose content may be stored elsewhere, because it was written in
+    /// data format 5 or with another secret for hashing IDs. Returns whether the keys must be read again.
     async fn resolve_legacy_records(
         &mut self,
         statuses: &[KeyStatus],
@@ -397,7 +399,8 @@ impl Transaction<'_> {
         Ok(KeyView::new(&slot.record, view, status, principal))
     }
 
-    /// Builds the handler's view of a key, including the result of any legacy record search.
+    /// Builds the view of a key that the handler receives. If the key's records from data format 5 were
+    /// searched, applies the status and the deadline limit that the search found.
     fn resolved_key_view<'r>(
         &self,
         slot: &'r KeySlot,
@@ -499,8 +502,9 @@ impl Transaction<'_> {
         chunks.into_iter().map(part).collect()
     }
 
-    /// Commits one part of a multi-part transaction. If the owner rejects it, sends each write separately to
-    /// its key's current owner, which checks the version.
+    /// Sends one of the commit requests of a transaction that needs several. If the owner rejects the
+    /// request, sends each write separately to its key's current owner, which checks that the record has not
+    /// changed.
     async fn commit_part(
         &self,
         (owner, request, ids): (Owner, OwnerRequest, Vec<String>),
@@ -544,8 +548,8 @@ impl Transaction<'_> {
         Ok(())
     }
 
-    /// Releases all locks without waiting for a response. A lock whose release message is lost expires on its
-    /// own.
+    /// Releases all of the transaction's locks, without waiting for the owners to respond. If a release
+    /// message is lost, the lock expires after its TTL.
     fn abort(&mut self) {
         for (owner, keys) in self.locked_keys.drain(..) {
             match owner {

@@ -46,7 +46,7 @@ pub(super) fn malformed_message_error() -> Failure {
     Failure::new(Reason::Internal, "received a malformed message from another node")
 }
 
-/// The type of response that a successful operation returns.
+/// The kind of `OwnerResponse` that a key operation returns on success.
 #[derive(Clone, Copy)]
 pub(super) enum ResponseKind {
     Records,
@@ -200,8 +200,8 @@ fn decode_write(write: pb::KeyWrite, namespace: &Arc<str>) -> Option<(usize, Key
     Some((write.key.try_into().ok()?, KeyWrite { action, generation, now_ms: write.now_ms, changes, ttl }))
 }
 
-/// Encodes the changes to a Redis key. Keys have no counters, and their logins have only a principal, a level
-/// and a time.
+/// Encodes the changes to a Redis key. Omits what Redis keys never have: counters, and any login fields other
+/// than the principal, assurance level and authentication time.
 pub(super) fn encode_changes(changes: Changes) -> session::Changes {
     use session::value::Kind;
     let value = |Value { kind, bytes }| {

@@ -17,13 +17,14 @@ use crate::audit::Entry;
 use crate::coordinator::KeyPolicy;
 use crate::service::Permit;
 
-/// Writes that have been applied locally. Their responses must wait for
-/// [`KeyService::wait_until_acknowledged`].
+/// Writes that have been applied on this node but not yet acknowledged. The responses to their requests must
+/// not be sent until [`KeyService::wait_until_acknowledged`] returns.
 #[derive(Debug, Default)]
 pub struct UnacknowledgedWrites {
     /// The partition and sequence number of each write.
     writes: Vec<(Partition, u64)>,
-    /// The writes for which the policy requires other replicas to confirm a sync to disk.
+    /// The writes that other replicas must confirm as synced to disk, each with the consistency level that
+    /// the namespace's policy requires.
     required_confirmations: Vec<(Partition, Dot, Consistency)>,
     last_log_block: u64,
     needs_sync: bool,
@@ -41,8 +42,9 @@ impl UnacknowledgedWrites {
         self.last_log_block = self.last_log_block.max(logged.block);
     }
 
-    /// Checks after a write that no other node can have taken over as owner. That can happen if the process
-    /// was paused after it checked its leases, and the write must then not be reported as atomic.
+    /// Sets `may_have_lost_ownership` if the write lease expired so long ago that another node could have
+    /// taken over the partition. This happens if the process is paused between the lease check and the write.
+    /// Such a write must not be reported as atomic.
     pub(super) fn check_ownership(&mut self, region: &RegionView, now: Duration) {
         self.may_have_lost_ownership |=
             now > region.write_lease_deadline().saturating_add(NEIGHBOR_TIMEOUT - LEASE_DURATION);
@@ -53,11 +55,11 @@ pub(super) enum ApplyOutcome {
     Written,
     /// The record is not in memory, or the log is full. Nothing was changed.
     WouldBlock,
-    /// A delete or a higher generation has arrived from another region since the key was read.
+    /// Since the key was read, another region has deleted it or created it again. Nothing was changed.
     Superseded,
 }
 
-/// Returns the method under which a write is counted in the metrics.
+/// Returns the `Method` label under which a write is counted in the metrics.
 pub(super) fn method_for_write(write: &KeyWrite) -> Method {
     match &write.action {
         KeyAction::Begin(birth) if birth.succession != GenerationCause::Compaction => Method::Create,
@@ -98,8 +100,8 @@ impl KeyService {
         }))
     }
 
-    /// Applies a write without waiting, and adds it to `unacknowledged`. The caller must own the partition
-    /// and exclude other writers of the key.
+    /// Applies a write without waiting, and adds it to `unacknowledged`. This node must own the key's
+    /// partition, and the caller must prevent concurrent writes to the key.
     pub(super) fn apply_write(
         &self,
         key: Key,
@@ -130,8 +132,9 @@ impl KeyService {
         Ok(ApplyOutcome::Written)
     }
 
-    /// Makes the response wait for the key's earlier writes. A write command that changes nothing, such as a
-    /// second `DEL`, reports the effect of those writes, which may not be acknowledged yet.
+    /// Adds the key's latest write to `unacknowledged`, so that the response waits for it. A command that
+    /// changes nothing, such as a second `DEL`, still reveals the effect of that write, which may not be
+    /// acknowledged yet.
     pub(super) fn track_earlier_writes(&self, key: Key, unacknowledged: &mut UnacknowledgedWrites) {
         let engine = &self.coordinator.engine;
         if let Some(logged) = engine.last_logged_write(&key) {

@@ -6,11 +6,13 @@ use crate::engine::error::EngineError;
 use crate::store::keys::{Incarnation, LatestStart, MetaValue};
 use crate::store::{Batch, Store, StoreError};
 
-/// The maximum increase from one incarnation to the next.
+/// The maximum amount by which the incarnation (the node's restart counter) increases at startup. The actual
+/// step is random.
 const INCARNATION_STEP_MAX: u32 = 1 << 14;
 
-/// Stores the wall clock time of this startup, and returns the latest time of any earlier startup, in
-/// milliseconds. The write is synced later, together with the incarnation.
+/// Stores the wall clock time of this startup. Returns the latest time of any earlier startup in milliseconds
+/// since the Unix epoch, or 0 if there was none. This function does not sync, because `advance_incarnation`
+/// does so right after it.
 pub(super) fn record_startup_time(store: &dyn Store, now_ms: u64) -> Result<u64, StoreError> {
     let latest_ms = LatestStart::get(store)?.map_or(0, |latest| latest.0);
     let mut batch = Batch::default();
@@ -19,11 +21,11 @@ pub(super) fn record_startup_time(store: &dyn Store, now_ms: u64) -> Result<u64,
     Ok(latest_ms)
 }
 
-/// Assigns a new incarnation to this run, and syncs it to disk.
+/// Increases the incarnation (the node's restart counter), syncs it to disk and returns it.
 ///
-/// The incarnation grows by a random step. With a fixed step, a node restored from an old disk snapshot would
-/// reuse the incarnation of a run that followed the snapshot. The two runs would then assign the same dots to
-/// different writes.
+/// The incarnation is part of every write's ID, so it must never repeat. It therefore grows by a random step.
+/// With a fixed step, a node restored from an old disk snapshot would reuse an incarnation that it had used
+/// after the snapshot was taken.
 pub(super) fn advance_incarnation(store: &dyn Store, rng: &SharedRng) -> Result<u32, EngineError> {
     let last = Incarnation::get(store)?.map_or(0, |last| last.0);
     if sojourn_model::injected_bug!(IncarnationStays) && last > 0 {

@@ -23,17 +23,19 @@ use crate::engine::error::EngineError;
 use crate::engine::partition::{CheckpointSnapshot, PartitionState};
 use crate::engine::shared::{PartitionCell, Shared};
 
-/// The maximum number of intervals between checkpoints, regardless of how little the log has grown.
+/// The maximum number of checkpoint intervals for which a checkpoint is postponed, regardless of how little
+/// the log has grown.
 const POSTPONED_INTERVALS_MAX: u32 = 12;
 
-/// A checkpoint runs once the log has grown by this multiple of the dirty bytes. Writing a byte to the
-/// database takes several times as long as writing it to the log.
+/// A postponed checkpoint runs once the log has grown by this multiple of the changed records' size. The
+/// factor reflects that writing a byte to the database takes several times as long as writing it to the log.
 const LOG_GROWTH_FACTOR: u64 = 4;
 
-/// The approximate number of groups in which a checkpoint processes the partitions.
+/// The approximate number of groups into which a checkpoint divides the partitions. The groups are
+/// snapshotted and written one at a time.
 ///
-/// Each group costs one log sync. Smaller groups save memory: a record that changes between its snapshot and
-/// its write is in memory twice, and fragments the heap.
+/// More groups cost more log syncs, one per group. Fewer groups cost more memory, because a record that
+/// changes between its snapshot and its write is in memory twice.
 const CHECKPOINT_GROUP_COUNT: usize = 32;
 const GROUP_BYTES_MIN: usize = 4 << 20;
 
@@ -41,15 +43,16 @@ const GROUP_BYTES_MIN: usize = 4 << 20;
 #[derive(Default)]
 pub(super) struct CheckpointPacing {
     log_bytes_at_checkpoint: u64,
-    /// The total bytes written to the log, as of the end of the previous interval.
+    /// The total bytes written to the log, as of the end of the previous checkpoint interval.
     log_bytes_at_last_interval: u64,
     elapsed_intervals: u32,
 }
 
 impl Shared {
-    /// Returns whether to run a checkpoint now instead of postponing it. Call this once after each interval.
+    /// Returns whether to run a checkpoint now instead of postponing it. Call this once after each checkpoint
+    /// interval.
     ///
-    /// A checkpoint is postponed while it would be expensive compared with the log's growth. Otherwise, a
+    /// A checkpoint is postponed while it would write much data compared with the log's growth. Otherwise, a
     /// 20-byte change to each of many large sessions would rewrite all of them in every interval.
     pub(super) fn should_checkpoint(&self, pacing: &mut CheckpointPacing) -> bool {
         let written_bytes = self.log.written_bytes();
@@ -69,7 +72,8 @@ impl Shared {
             || self.partition_cells.iter().any(|cell| cell.state.lock().has_unlogged_writes())
     }
 
-    /// Returns the pacing state for a checkpoint that starts now.
+    /// Returns a fresh `CheckpointPacing`, which measures log growth and elapsed intervals from now on. Call
+    /// this when a checkpoint starts.
     pub(super) fn new_checkpoint_pacing(&self) -> CheckpointPacing {
         let written_bytes = self.log.written_bytes();
         CheckpointPacing {
@@ -116,8 +120,8 @@ impl Shared {
         self.truncate_log().await
     }
 
-    /// Snapshots the changes of the next partitions until they total at least `group_bytes`. Returns `None`
-    /// if no remaining partition has changes.
+    /// Takes partitions from `partitions` and snapshots their changed records, until the changes total at
+    /// least `group_bytes`. Returns `None` if no remaining partition has changes.
     fn snapshot_next_group<'c>(
         &self,
         partitions: impl Iterator<Item = (Partition, &'c PartitionCell)>,

@@ -34,8 +34,9 @@ use crate::store::keys::{Incarnation, MetaValue, PartitionKey, StoreKey};
 use crate::store::{Store, StoreError, Tree};
 
 impl Engine {
-    /// Opens the engine by loading the last checkpoint and replaying the log after it. Also advances and
-    /// syncs the incarnation, so that no dot is ever used twice. Blocks on disk I/O.
+    /// Opens the engine by loading the last checkpoint and replaying the log after it. Also increases and
+    /// syncs the incarnation (the node's restart counter), so that no write ID is ever used twice. Blocks on
+    /// disk I/O.
     ///
     /// # Errors
     /// Returns [`StepError::InvalidArgument`](crate::engine::StepError::InvalidArgument) if a setting is out
@@ -121,8 +122,8 @@ impl Shared {
     }
 }
 
-/// Returns the latest expiry time of the sessions that an earlier run may already have removed, in
-/// milliseconds since the Unix epoch.
+/// Returns a time in milliseconds since the Unix epoch. Sessions that expired at or before that time may have
+/// been deleted before this startup.
 fn removal_horizon_ms(config: &EngineConfig, now_ms: u64) -> u64 {
     now_ms.saturating_sub(config.removal_margin_ms.saturating_add(config.clock_offset_max_ms))
 }

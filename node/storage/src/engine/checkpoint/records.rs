@@ -10,18 +10,18 @@ use crate::engine::shared::Shared;
 use crate::store::keys::{PartitionKey, RecordKey, StoreKey};
 use crate::store::{Batch, StoreError, Tree};
 
-/// The records that a checkpoint wrote as deltas instead of in full.
+/// The records for which a checkpoint wrote only the changed fields (a delta) instead of the whole record.
 pub(super) struct WrittenDeltas {
-    /// The key of each record, and the names of the fields in its delta.
+    /// The key of each record, and the names of the changed fields that were written for it.
     pub(super) records: Vec<(Key, FieldNames)>,
-    /// False if merging a delta into its stored base did not reproduce the record. This is checked only if
-    /// `verify_excerpts` is set.
+    /// False if merging a delta into the record's full copy in the store did not reproduce the current
+    /// record. This is checked only if `verify_excerpts` is set.
     pub(super) is_consistent: bool,
 }
 
 impl Shared {
-    /// Writes a partition's snapshot to the store in one batch, and returns the records that were written as
-    /// deltas. Blocks on disk I/O.
+    /// Writes a partition's changed records and metadata to the store in one batch. Returns the records for
+    /// which only the changed fields (a delta) were written. Blocks on disk I/O.
     pub(super) fn write_snapshot(
         &self,
         partition: Partition,
@@ -66,8 +66,9 @@ impl Shared {
         merged.ok().flatten().map(|session| session.encode()).as_ref() == state
     }
 
-    /// Encodes the changed fields of a large record as a delta. Returns `None` if the record should be
-    /// written in full, because a delta cannot express the change or would save too little space.
+    /// Encodes the changed fields of a large record as a delta, which is stored next to the record's last
+    /// full copy. Returns `None` if the record should be written in full, because a delta cannot express the
+    /// change or would save too little space.
     fn encode_delta(&self, state: &Bytes, base: &DeltaState) -> Option<(Bytes, FieldNames)> {
         let ChangeScope::Fields(entries) = &base.change_scope else { return None };
         if state.len() < self.config.base_bytes_min {

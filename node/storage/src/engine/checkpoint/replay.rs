@@ -12,8 +12,8 @@ use crate::engine::shared::{PartitionCell, Shared};
 use crate::store::StoreError;
 
 impl Shared {
-    /// Applies the entries in `blocks`, to bring all partitions from their last checkpoint to the end of the
-    /// log.
+    /// Replays the log blocks whose numbers are in `blocks`, which restores the writes that were logged after
+    /// the last checkpoint.
     pub(super) fn replay_log(&self, blocks: impl Iterator<Item = u64>) -> Result<(), EngineError> {
         for number in blocks {
             let Some(block) = read_block(&*self.store, number)? else { continue };

@@ -12,7 +12,7 @@ use crate::store::{Batch, Store, StoreError, Tree};
 /// if the disk is restored from a snapshot.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DiskWatermark {
-    /// The incarnation of the most recent run.
+    /// The incarnation (restart counter) of the node's most recent startup on this disk.
     pub incarnation: u32,
     /// The number of the first log block that is not yet synced. All earlier blocks are synced.
     pub synced_block: u64,
@@ -22,23 +22,25 @@ pub struct DiskWatermark {
 /// by severity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum RollbackAction {
-    /// Catch up from peers, as after any other downtime.
+    /// Fetch the missing writes from peers, as after any other downtime.
     CatchUp,
-    /// Restart with a higher incarnation. A run that the snapshot predates had the current incarnation or a
-    /// higher one, so peers may have retired it.
+    /// Restart with a higher incarnation (restart counter). The node already used the current incarnation, or
+    /// a higher one, after the snapshot was taken. Peers may therefore no longer accept writes under it.
     Restart {
-        /// The incarnation that peers remember. The next run must use a higher one.
+        /// The node's incarnation (restart counter) as its peers remember it. The next startup must use a
+        /// higher one.
         known_incarnation: u32,
     },
-    /// Stop permanently, because the snapshot may contain keys whose tombstones the peers have already
-    /// removed.
+    /// Stop permanently. The snapshot is older than the tombstone retention period, so it could resurrect
+    /// deleted keys whose tombstones the peers have already removed.
     Outdated,
 }
 
-/// The state of the disk at startup, and any rollback that has been detected since.
+/// Detects that the node was started from an old disk snapshot. Stores the disk's state at startup, and the
+/// action that a detected rollback requires.
 pub(in crate::engine) struct RollbackDetector {
     startup_watermark: DiskWatermark,
-    /// Whether the latest time on the disk was older than the tombstone retention period at startup.
+    /// Whether, at startup, the disk's newest timestamp was older than the tombstone retention period.
     is_outdated: bool,
     rollback: watch::Sender<Option<RollbackAction>>,
 }
@@ -53,15 +55,16 @@ impl RollbackDetector {
     }
 }
 
-/// The error message for [`RollbackAction::Outdated`], including the remedy.
+/// The error message for a disk snapshot that is too old to use, including the remedy.
 const OUTDATED_SNAPSHOT_MESSAGE: &str = "it was restored from a snapshot that is older than the tombstone retention period, \
     so it could resurrect deleted keys; empty the data directory and run `sojourn node replace` with this \
     node's name";
 
-/// Reads and clears the rollback marker that the previous run stored. Fails if the marker says that the
-/// snapshot is too old.
+/// Reads and clears the marker that says that the disk was restored from a snapshot. The node stores that
+/// marker before it restarts. Fails if the marker says that the snapshot is too old to use.
 ///
-/// The marker is needed because peers now remember the previous run, and will not reveal the rollback again.
+/// Without the marker, the rollback would go unnoticed after the restart, because peers now remember the
+/// restored disk's state.
 pub(super) fn take_stored_rollback(store: &dyn Store) -> Result<Option<RollbackAction>, StoreError> {
     let Some(RestoredSnapshot { is_outdated }) = RestoredSnapshot::get(store)? else { return Ok(None) };
     if is_outdated {
@@ -78,14 +81,16 @@ fn outdated_snapshot_error() -> StoreError {
 }
 
 impl Engine {
-    /// Returns the disk's current high-water mark.
+    /// Returns the disk's current high-water mark. Peers remember it, so that they can later reveal a restore
+    /// from an old snapshot.
     #[must_use]
     pub fn disk_watermark(&self) -> DiskWatermark {
         DiskWatermark { incarnation: self.shared.incarnation, synced_block: self.shared.log.synced_below() }
     }
 
-    /// Compares the disk's state at startup with the high-water mark that a peer remembers from earlier runs.
-    /// If the disk was behind, [`Self::subscribe_rollbacks`] reports a rollback.
+    /// Checks whether this node was started from an old disk snapshot. `remembered` is the disk's high-water
+    /// mark as a peer saw it before this startup. If the disk was behind that mark at startup,
+    /// [`Self::subscribe_disk_rollbacks`] reports a rollback.
     pub fn check_for_rollback(&self, remembered: DiskWatermark) {
         let detector = &self.shared.rollback_detector;
         if remembered.incarnation <= detector.startup_watermark.incarnation
@@ -112,11 +117,12 @@ impl Engine {
         self.shared.rollback_detector.rollback.subscribe()
     }
 
-    /// Persists a rollback marker for the next run. Does nothing if the node only needs to catch up.
+    /// Records on disk that this node was started from an old snapshot, so that the next startup knows it.
+    /// Does nothing if the node only needs to catch up.
     ///
     /// # Errors
-    /// Fails if the disk fails. For [`RollbackAction::Outdated`], it always returns the error with which
-    /// every later startup will also fail.
+    /// Fails if the disk fails. For [`RollbackAction::StopPermanently`], it always returns the error with
+    /// which every later startup will also fail.
     pub async fn store_rollback(&self, rollback: RollbackAction) -> Result<(), EngineError> {
         let mut batch = Batch::default();
         match rollback {

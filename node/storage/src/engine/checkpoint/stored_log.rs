@@ -21,10 +21,10 @@ pub(super) struct StoredLog {
 }
 
 impl StoredLog {
-    /// Reads every block, and deletes the corrupt ones.
+    /// Reads every log block from the store, and deletes the corrupt ones.
     ///
-    /// If the last block is torn, none of its writes was acknowledged as synced. Peers resend the entries of
-    /// any other corrupt block.
+    /// A last block that a crash left partly written is safe to delete, because none of its writes was
+    /// acknowledged as synced. Peers resend the entries of any other corrupt block.
     pub(super) fn read(store: &dyn Store) -> Result<Self, StoreError> {
         let mut log = Self { block_sizes: BTreeMap::new(), next_block: 1, highest_hlc: 0 };
         let mut removals = Batch::default();

@@ -9,7 +9,7 @@ use crate::engine::shared::Shared;
 
 impl Shared {
     /// Returns whether the session's retention period has ended on all nodes, so that its record can be
-    /// deleted. Always returns `false` while this node's clock is unverified.
+    /// deleted. Deletion is irreversible, so this returns `false` while this node's clock is unverified.
     pub(in crate::engine) fn is_removable(&self, session: &Session, now_ms: u64) -> bool {
         self.has_passed_on_all_nodes(session.retained_until_ms(), now_ms) && self.removal_wall_ms().is_some()
     }

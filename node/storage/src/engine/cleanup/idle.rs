@@ -32,12 +32,12 @@ impl Engine {
         KeyFeed::new(Arc::clone(&self.shared.idle_keys))
     }
 
-    /// Returns a session's encoded metadata, which is its state without the content. This also works for a
-    /// partial record.
+    /// Returns a session's encoded metadata, which is its state without the content. This also works if this
+    /// node has only some of the session's writes.
     ///
     /// The metadata is marked as incomplete if the idle timeout was extended after creation and has not run
-    /// out yet. Nodes on the first release know only the original timeout, and the mark stops them from
-    /// ending the session too early.
+    /// out yet. Nodes that run the first Sojourn release know only the original timeout, and the mark stops
+    /// them from ending the session too early.
     ///
     /// # Errors
     /// Returns the same errors as [`Engine::read`].
@@ -50,9 +50,9 @@ impl Engine {
         Ok(Some(head.encode()))
     }
 
-    /// Ends a session if both the local record and `heads` show that it has exceeded its idle timeout.
-    /// `heads` must contain the session's encoded metadata from every other replica. Returns whether this
-    /// call ended the session.
+    /// Drops a session's content if every replica agrees that the session has exceeded its idle timeout.
+    /// `peer_metadata` must contain the session's encoded metadata from every other replica. Returns whether
+    /// this call dropped the content.
     ///
     /// # Errors
     /// Returns [`StepError::InvalidArgument`](crate::engine::StepError::InvalidArgument) if any metadata is
@@ -87,8 +87,9 @@ impl Shared {
         Ok(SessionView::open(state, &self.decode_limits).map_err(corrupt_record_error)?.without_content())
     }
 
-    /// Returns the time of the session's last touch if its idle deadline has passed on every node. Returns
-    /// `None` if the session is live or has already ended, or if the clock is unverified.
+    /// Returns when the session was last used, if its idle deadline has passed on every node. Returns `None`
+    /// if the session is still valid, if its content was already dropped, or if this node's clock is
+    /// unverified.
     fn idle_since_ms(&self, session: &Session) -> Option<u64> {
         let now_ms = self.removal_wall_ms()?;
         let body = session.body().filter(|_| !session.has_ended())?;

@@ -41,11 +41,12 @@ use crate::store::{Batch, StoreError, Tree};
 /// The maximum number of records that one batch deletes.
 const DELETES_PER_BATCH: usize = 256;
 
-/// The pause between two deletion batches, which leaves the disk time for other work.
+/// The pause between two deletion batches, so that other work can use the disk.
 const PAUSE_BETWEEN_BATCHES: Duration = Duration::from_millis(5);
 
 impl Engine {
-    /// Returns whether this node stores any data for `partition`. A released partition counts as empty.
+    /// Returns whether this node stores any data for `partition`. Data that is only waiting to be deleted,
+    /// because the partition has moved to other nodes, does not count.
     #[must_use]
     pub fn has_partition_data(&self, partition: Partition) -> bool {
         self.shared.partition_cell(partition).is_some_and(|cell| cell.state.lock().has_data())
@@ -58,8 +59,8 @@ impl Engine {
         self.shared.partition_cell(partition)?.state.lock().estimated_record_bytes()
     }
 
-    /// Drops the given partitions from memory immediately, and deletes their data from disk in the
-    /// background.
+    /// Discards partitions that have moved to other nodes. Drops them from memory immediately, and deletes
+    /// their data from disk in the background.
     pub fn release(&self, partitions: Vec<Partition>) {
         let shared = &self.shared;
         for partition in &partitions {
@@ -84,8 +85,8 @@ impl Engine {
     }
 }
 
-/// Deletes the data of released partitions from disk and logs the result. After a failure, the deletion
-/// resumes at the next startup.
+/// Deletes the data of partitions that have moved to other nodes from disk, and logs the result. After a
+/// failure, the deletion resumes at the next startup.
 pub(in crate::engine) async fn run_release_cleanup(shared: Arc<Shared>, partitions: Vec<Partition>) {
     match shared.delete_released_data(&partitions).await {
         Ok(()) => {
@@ -105,7 +106,7 @@ impl Shared {
         IdempotencyWindow::new(self.config.idempotency_items_max, self.config.idempotency_window_ms)
     }
 
-    /// Returns the released partitions that still have data on disk.
+    /// Returns the partitions that have moved to other nodes, but still have data on this node's disk.
     pub(in crate::engine) fn partitions_pending_cleanup(&self) -> Vec<Partition> {
         let cells = (0..).map(Partition).zip(&self.partition_cells);
         let needs_cleanup =
@@ -146,7 +147,8 @@ impl Shared {
         self.delete_release_markers(&before_block).await
     }
 
-    /// Replaces each partition's metadata on disk with a release marker.
+    /// Replaces each partition's metadata on disk with a marker, which says that the partition has moved away
+    /// and that its data is being deleted.
     async fn write_release_markers(
         self: &Arc<Self>,
         before_block: &BTreeMap<Partition, u64>,
@@ -188,7 +190,8 @@ impl Shared {
         self.run_store_operation(remove).await
     }
 
-    /// Rewrites log block `number` without the obsolete entries of the released partitions.
+    /// Rewrites the log block `number` without the obsolete entries of partitions that have moved to other
+    /// nodes.
     async fn delete_entries_from_block(
         self: &Arc<Self>,
         number: u64,

@@ -6,7 +6,8 @@ use sojourn_model::session::{Partition, RetiredOrigins, VersionVector};
 use crate::engine::Engine;
 
 impl Engine {
-    /// Returns the origins that have been removed from a partition's version vector.
+    /// Returns a partition's retired origins: past node incarnations that its version vector no longer lists,
+    /// because every replica has all of their writes.
     #[must_use]
     pub fn retired_origins(&self, partition: Partition) -> RetiredOrigins {
         self.shared
@@ -15,8 +16,8 @@ impl Engine {
             .unwrap_or_default()
     }
 
-    /// Removes the origins in `floors` from a partition's version vector. The partition's records must
-    /// already contain all writes of those origins.
+    /// Removes the past node incarnations in `floors` from a partition's version vector, so that the vector
+    /// does not grow with every restart. The partition's records must already contain all of their writes.
     pub fn retire_origins(&self, partition: Partition, mut floors: RetiredOrigins) {
         let shared = &self.shared;
         let Some(cell) = shared.partition_cell(partition) else { return };
@@ -41,12 +42,14 @@ impl Engine {
         }
     }
 
-    /// Returns the version vector that a replica must reach to have the writes in a receipt, taking retired
-    /// origins into account.
+    /// Converts the version vector in a logout receipt to the vector that a replica must reach to have
+    /// applied that logout. The two differ if the receipt names a retired origin (a past node incarnation
+    /// that version vectors no longer list).
     ///
     /// A write that was lost with its node must never count as applied. For a session, the caller detects
-    /// such a loss from the record. A global logout's receipt does not identify its record. So in the global
-    /// partition, a retired origin stays in the vector unless the write is known to have been received.
+    /// such a loss from the record, but a global logout's receipt does not identify its record. In the global
+    /// partition, a retired origin therefore stays in the vector unless its write is known to have been
+    /// received.
     #[must_use]
     pub fn receipt_vector(&self, partition: Partition, mut vector: VersionVector) -> VersionVector {
         if let Some(cell) = self.shared.partition_cell(partition) {

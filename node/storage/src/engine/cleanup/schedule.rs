@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-/// A round-robin schedule that gives each partition a sweep slot based on the wall clock.
+/// A round-robin schedule for sweeps, the scans that delete expired records. Each partition gets a time slot
+/// that is derived from the wall clock.
 ///
 /// All replicas of a partition therefore delete the same records at the same time, apart from clock skew. If
 /// each node chose its own time, replicas would differ for minutes, and anti-entropy would transfer whole
@@ -11,7 +12,8 @@ use std::time::Duration;
 pub(in crate::engine) struct SweepSchedule {
     slot_duration_ms: u64,
     partition_count: u64,
-    /// The number of the last slot that was returned, counted from the Unix epoch.
+    /// The number of the most recent time slot whose sweep was started. Slots are numbered from the Unix
+    /// epoch.
     last_slot: u64,
 }
 
@@ -24,8 +26,8 @@ impl SweepSchedule {
         Self { slot_duration_ms: (round_ms / partition_count).max(1), partition_count, last_slot: u64::MAX }
     }
 
-    /// Returns the next partition that is due for a sweep, and the wall clock time at which its slot began.
-    /// If no sweep is due, returns the time until the next slot as the error.
+    /// Returns the index of the next partition to sweep, and the wall clock time in milliseconds at which its
+    /// time slot began. If no sweep is due yet, returns `Err` with the time until the next slot.
     pub(in crate::engine) fn next_due_sweep(&mut self, now_ms: u64) -> Result<(u64, u64), Duration> {
         let current_slot = now_ms / self.slot_duration_ms;
         // Catch up on missed slots, but at most one per partition. If the clock was ahead and has been

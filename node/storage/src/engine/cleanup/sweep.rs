@@ -13,10 +13,11 @@ use crate::engine::partition::deltas::ChangeScope;
 use crate::engine::partition::{Lookup, PartitionState};
 use crate::engine::shared::{PartitionCell, Shared};
 
-/// The action that the sweep takes for a record.
+/// The action that the periodic expiry scan (the sweep) takes for a record.
 enum SweepAction {
     Keep,
-    /// The session has passed its idle deadline here, so ask whether another replica knows of a later touch.
+    /// Ask the other replicas whether they have seen a later use, because the session has exceeded its idle
+    /// timeout on this node.
     ReportIdle,
     /// Delete the record, because its retention period has ended on every node.
     Remove,
@@ -26,11 +27,11 @@ enum SweepAction {
 const RECORDS_PER_PAGE: usize = 256;
 
 impl Shared {
-    /// Scans a partition once, deleting expired records and reporting idle sessions. Also recounts the
-    /// namespace usage and rebuilds the stored key filter.
+    /// Scans a partition once, deleting expired records and queuing idle sessions for a check with the other
+    /// replicas. Also recounts the namespace usage, and rebuilds the Bloom filter of stored keys.
     ///
-    /// Deadlines are compared with `began_ms`, the scheduled start of this sweep. That time is the same on
-    /// all replicas, so they all delete the same records.
+    /// Deadlines are compared with `scheduled_start_ms`. That time is the same on all replicas, so they all
+    /// delete the same records.
     pub(in crate::engine) async fn sweep(
         self: &Arc<Self>,
         partition: Partition,
@@ -103,8 +104,8 @@ impl Shared {
             .is_ok_and(|view| matches!(self.choose_sweep_action(&view, now_ms), SweepAction::Remove))
     }
 
-    /// Deletes an expired record. Checks the deadline again under the lock, because a touch of an open-ended
-    /// session may have arrived since the scan.
+    /// Deletes an expired record. Checks the deadline again under the partition's lock, because a session
+    /// without a fixed lifetime may have been extended since the scan.
     async fn remove_expired_record(
         self: &Arc<Self>,
         cell: &PartitionCell,

@@ -21,7 +21,7 @@ use crate::store::{StoreError, Tree};
 /// The maximum number of threads that read records concurrently.
 const READER_THREADS_MAX: usize = 8;
 
-/// Another reader thread is started when more than this many reads are queued per running thread.
+/// The number of queued reads per running reader thread above which another thread is started.
 const QUEUED_READS_PER_THREAD: usize = 8;
 
 /// The record reads that are waiting for a reader thread.
@@ -47,8 +47,8 @@ impl ReadQueue {
 }
 
 impl Shared {
-    /// Loads a record that is not in memory. `evictions` is the eviction count that `PartitionState::look_up`
-    /// returned for the cache miss.
+    /// Reads a record from the store after a cache miss. `evictions` is the partition's eviction count at the
+    /// time of the miss, which later shows whether the result has become stale.
     pub(in crate::engine) async fn load_record(
         self: &Arc<Self>,
         key: Key,
@@ -91,7 +91,8 @@ impl Shared {
         )
     }
 
-    /// Validates a record that a scan returned, and merges its delta if it has one. Blocks on disk I/O.
+    /// Validates a record that a scan returned, and merges in any changed fields that are stored separately
+    /// (its delta). Blocks on disk I/O.
     pub(in crate::engine) fn complete_scanned_record(
         &self,
         key: Key,
@@ -118,11 +119,12 @@ impl Shared {
         }
     }
 
-    /// Validates a stored record and, if it is large, merges its delta into it. Blocks on disk I/O.
+    /// Validates a stored record and, if it is large, merges in the changed fields that are stored separately
+    /// (its delta). Blocks on disk I/O.
     ///
     /// A checkpoint may run between reading the record and reading its delta, which makes the result stale.
-    /// That race is harmless: as for any read that precedes a checkpoint, the caller sees that the record was
-    /// evicted since, and discards the result.
+    /// That race is harmless, because the caller discards the result if the record is cached or was evicted
+    /// in the meantime. One of the two is true of any record that a checkpoint wrote.
     fn validate_and_merge_delta(
         &self,
         key: Key,

@@ -30,10 +30,10 @@ impl Shared {
         result.ok_or_else(|| EngineError::not_ready("the storage engine has stopped"))
     }
 
-    /// Runs a store operation with [`Self::run_blocking`], and stops all further writes if the disk fails.
+    /// Runs a store operation on a blocking thread, and stops all further writes if the disk fails.
     ///
-    /// After any failure, even of a read, the disk's contents are unknown. A corrupt value does not count as
-    /// a disk failure.
+    /// Even a failed read stops writes, because the disk's contents are then unknown. A corrupt value does
+    /// not count as a disk failure.
     pub(in crate::engine) async fn run_store_operation<T: Send + 'static>(
         self: &Arc<Self>,
         work: impl FnOnce(&Self) -> Result<T, StoreError> + Send + 'static,
@@ -43,8 +43,8 @@ impl Shared {
 
     /// Marks the log as failed if `result` is a disk failure, and returns `result` unchanged.
     ///
-    /// Call this on the thread that accessed the disk. The task that awaits the result may be canceled, and
-    /// the failure would then go unnoticed.
+    /// Call this on the thread that accessed the disk. If the awaiting task called it instead, the failure
+    /// would go unnoticed whenever that task is canceled.
     fn record_disk_failure<T>(&self, result: Result<T, StoreError>) -> Result<T, StoreError> {
         if let Err(error) = &result
             && error.is_disk_failure()

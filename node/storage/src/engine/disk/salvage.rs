@@ -8,8 +8,8 @@ use crate::store::{Store, StoreError, Tree};
 /// A key and its value. The value is `None` if it is corrupt.
 pub(in crate::engine) type SalvagedEntry = (Vec<u8>, Option<Vec<u8>>);
 
-/// Scans the keys in `from..to`, and returns up to `items_max` intact entries along with any corrupt entries
-/// that precede them. All keys must be `key_bytes` long.
+/// Scans the keys in `from..to` without stopping at corrupt values. Returns up to `items_max` intact entries,
+/// plus the corrupt entries that it passed on the way. All keys must be `key_bytes` long.
 pub(in crate::engine) fn scan(
     store: &dyn Store,
     tree: Tree,
@@ -41,8 +41,8 @@ pub(in crate::engine) fn scan(
     Ok(salvaged)
 }
 
-/// Finds the first key at or after `from` by binary search. That key's value must be corrupt, which is why a
-/// scan cannot return the key.
+/// Returns the key of the first entry at or after `from`, whose value must be corrupt. A store scan fails on
+/// such an entry without reporting its key, so this function finds the key by binary search.
 fn first_corrupt_key(
     store: &dyn Store,
     tree: Tree,
@@ -68,7 +68,7 @@ fn first_corrupt_key(
     Ok(key)
 }
 
-/// Returns whether the corrupt value that follows `from` is stored at or before `key`.
+/// Returns whether the first corrupt entry at or after `from` has a key that is at most `key`.
 fn has_corrupt_value_up_to(
     store: &dyn Store,
     tree: Tree,

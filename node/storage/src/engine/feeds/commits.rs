@@ -10,14 +10,14 @@ use tokio::sync::Notify;
 use crate::engine::Engine;
 use crate::engine::log::LogEntry;
 
-/// A size-limited buffer that keeps recent commits until all readers have consumed them.
+/// A size-limited ring buffer that keeps this node's recent writes until all subscribers have read them.
 #[derive(Debug)]
 pub(in crate::engine) struct CommitRing {
     ring: Mutex<CommitRingState>,
-    /// Whether any reader is subscribed. It changes only while `ring` is locked.
+    /// Whether any reader is subscribed. It changes only while `state` is locked.
     has_readers: AtomicBool,
     entry_added: Notify,
-    /// Signals a new entry that other replicas must confirm.
+    /// Notified when an entry is added whose writer is waiting for other replicas to confirm it.
     urgent_entry_added: Notify,
     bytes_max: usize,
 }
@@ -59,7 +59,8 @@ impl CommitRing {
         }
     }
 
-    /// Appends an entry and wakes any waiting readers. Calls `entry` only if a reader is subscribed.
+    /// Appends the log entry that `build_entry` returns, and wakes any waiting readers. If no reader is
+    /// subscribed, `build_entry` is not called.
     pub(in crate::engine) fn push(&self, entry: impl FnOnce() -> LogEntry) {
         // This check needs no lock, because a feed only promises the writes that are committed after its
         // creation.
@@ -133,7 +134,8 @@ impl CommitFeed {
         }
     }
 
-    /// Waits for a new entry that other replicas must confirm. Only one reader may call this.
+    /// Waits until a write is committed whose writer needs other replicas to confirm it. Only one reader may
+    /// call this, because each such write wakes only one waiter.
     pub async fn wait_for_urgent_entry(&self) {
         self.commit_ring.urgent_entry_added.notified().await;
     }

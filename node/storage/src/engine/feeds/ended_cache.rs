@@ -14,7 +14,7 @@ use crate::engine::Engine;
 /// The estimated memory overhead of one cached state, in bytes.
 const ENTRY_OVERHEAD_BYTES: usize = 128;
 
-/// A size-limited cache of the states that sessions had just before they ended.
+/// A size-limited cache of the states that sessions had just before they were revoked or expired.
 #[derive(Debug)]
 pub(in crate::engine) struct EndedSessionCache {
     entries: Mutex<EndedSessionEntries>,
@@ -24,8 +24,8 @@ pub(in crate::engine) struct EndedSessionCache {
 #[derive(Debug, Default)]
 struct EndedSessionEntries {
     by_key: BTreeMap<Key, EndedSession>,
-    /// Keys with their serial numbers, oldest first. A key that was inserted again also still appears with
-    /// its earlier serial numbers.
+    /// The inserted keys with their serial numbers, oldest first. A key that was inserted several times
+    /// appears once per insertion.
     insertion_order: VecDeque<(Key, u64)>,
     last_serial: u64,
     bytes: usize,
@@ -35,20 +35,22 @@ struct EndedSessionEntries {
 #[derive(Debug)]
 struct EndedSession {
     state: Bytes,
-    /// The session's expiry time, if the sweep deleted its record without a revocation.
+    /// When the session expired, in milliseconds since the Unix epoch. It is set only if the record was
+    /// deleted because it expired, and the session was not revoked.
     expired_ms: Option<u64>,
     serial: u64,
 }
 
 impl Engine {
-    /// Returns the encoded state that a session had just before it ended, if that state is still cached.
+    /// Returns the encoded state that a session had just before it was revoked or expired, if that state is
+    /// still cached.
     #[must_use]
     pub fn final_state(&self, key: &Key) -> Option<Bytes> {
         self.shared.ended_cache.get(key)
     }
 
-    /// Returns the cached keys of a partition's sessions that expired and were deleted. Each key comes with
-    /// its expiry time, in milliseconds since the Unix epoch.
+    /// Returns the partition's sessions that were recently deleted because they expired. Each item is a
+    /// session key and its expiry time, in milliseconds since the Unix epoch.
     #[must_use]
     pub fn deleted_expired_sessions(&self, partition: Partition) -> Vec<(Key, u64)> {
         self.shared.ended_cache.expired_sessions(partition, self.shared.config.partition_count)
@@ -63,8 +65,8 @@ impl Engine {
 }
 
 impl EndedSessionCache {
-    /// Creates an empty cache of about `bytes_max` bytes. It has no information on sessions that expired at
-    /// or before `expiry_history_start_ms`.
+    /// Creates an empty cache of about `bytes_max` bytes. The second argument is the time up to which
+    /// sessions may have expired without being recorded here, in milliseconds since the Unix epoch.
     pub(in crate::engine) fn new(bytes_max: usize, expiry_history_start_ms: u64) -> Self {
         Self {
             entries: Mutex::new(EndedSessionEntries {
@@ -75,8 +77,8 @@ impl EndedSessionCache {
         }
     }
 
-    /// Caches a session's last state. `expired_ms` is the expiry time if the record is being deleted because
-    /// it expired.
+    /// Caches a session's last state. If the record is being deleted because the session expired,
+    /// `expired_at_ms` is the expiry time.
     pub(in crate::engine) fn insert(&self, key: Key, state: Bytes, expired_ms: Option<u64>) {
         let mut entries = self.entries.lock();
         entries.last_serial += 1;
@@ -99,7 +101,7 @@ impl EndedSessionCache {
         });
     }
 
-    /// Returns the state that a session had before it ended, if that state is cached.
+    /// Returns the state that a session had just before it was revoked or expired, if that state is cached.
     pub(in crate::engine) fn get(&self, key: &Key) -> Option<Bytes> {
         self.entries.lock().by_key.get(key).map(|ended| ended.state.clone())
     }
@@ -111,14 +113,15 @@ impl EndedSessionCache {
         ended.filter_map(|(key, ended)| Some((*key, ended.expired_ms?))).collect()
     }
 
-    /// Returns the time at or before which expired sessions may be missing from the cache.
+    /// Returns a time in milliseconds since the Unix epoch. The cache has every deleted session that expired
+    /// after that time, but may lack earlier ones.
     fn expiry_history_start_ms(&self) -> u64 {
         self.entries.lock().expiry_history_start_ms
     }
 }
 
 impl EndedSessionEntries {
-    /// Evicts the oldest insertion. Returns `false` if there is nothing left to evict.
+    /// Evicts the state that was cached first. Returns `false` if there is nothing left to evict.
     fn evict_oldest(&mut self) -> bool {
         let Some((key, serial)) = self.insertion_order.pop_front() else { return false };
         // A different serial number means that the key was inserted again later, so its current state stays.

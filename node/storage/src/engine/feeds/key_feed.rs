@@ -9,8 +9,8 @@ use tokio::sync::Notify;
 
 use crate::engine::Engine;
 
-/// The capacity of a key queue. Dropped keys are found again later: partial records by
-/// [`Engine::list_partial_keys`], and idle sessions by the next sweep.
+/// The capacity of a key queue. Dropping a key from a full queue is safe, because the key is found again: an
+/// incomplete record by [`Engine::list_partial_record_keys`], and an idle session by the next expiry scan.
 const QUEUED_KEYS_MAX: usize = 16_384;
 
 /// A queue that drops its oldest keys when it is full.
@@ -32,22 +32,23 @@ impl KeyQueue {
     }
 }
 
-/// A subscription to the keys of records that must be queried on other replicas. Each key is delivered to
-/// only one reader.
+/// A subscription to the keys of records that this node must ask other replicas about, because they are
+/// incomplete or appear idle. Each key is delivered to only one reader.
 #[derive(Debug)]
 pub struct KeyFeed {
     queue: Arc<KeyQueue>,
 }
 
 impl Engine {
-    /// Subscribes to the keys of records that become partial, so that their full states can be fetched from
-    /// peers.
+    /// Subscribes to the keys of partial records, for which this node has only some writes. The subscriber
+    /// should fetch their full states from peers.
     #[must_use]
     pub fn subscribe_partial_keys(&self) -> KeyFeed {
         KeyFeed::new(Arc::clone(&self.shared.partial_keys))
     }
 
-    /// Returns the keys of up to `items_max` records in `partition` that are currently partial.
+    /// Returns the keys of up to `items_max` records in `partition` whose full state this node still has to
+    /// fetch from a peer.
     #[must_use]
     pub fn list_partial_keys(&self, partition: Partition, items_max: usize) -> Vec<Key> {
         self.shared.partition_cell(partition).map_or_else(Vec::new, |cell| {

@@ -14,20 +14,21 @@ use crate::engine::Engine;
 use crate::engine::log::{EntryRun, EntryView, LogEntry, LogPosition};
 use crate::engine::shared::Shared;
 
-/// The next batch of a partition's log entries after a reader's version vector, and the ranges that the
-/// reader must skip.
+/// The next log entries of a partition that a reader has not seen, and the sequence numbers that the reader
+/// must skip because their entries are unavailable.
 #[derive(Debug, Default)]
 pub struct UnreadEntries {
-    /// The entries in arrival order. Within each origin, their sequence numbers ascend.
+    /// The entries in arrival order. Entries from the same origin (node incarnation) have ascending sequence
+    /// numbers.
     pub entries: Vec<LogEntry>,
-    /// For each origin, the sequence number up to which the reader can skip, because those entries were all
-    /// rejected or skipped here.
+    /// For each origin (node incarnation), a sequence number that the reader can skip to. The entries up to
+    /// it were never applied here, because they were invalid or no replica had them.
     pub vacant: Vec<(Origin, u64)>,
-    /// For each origin, the sequence number up to which writes were applied here but are no longer in the
-    /// log.
+    /// For each origin (node incarnation), a sequence number that the reader must skip to. The writes up to
+    /// it were applied here, but are not in the log.
     pub lost: Vec<(Origin, u64)>,
-    /// The partition's retired origins. This is set only if some are new to the reader, and the log has no
-    /// more of their entries.
+    /// The past node incarnations that the partition's version vector no longer lists. This is set only if
+    /// the reader does not know all of them yet, and has read all of their entries in the log.
     pub retired: Option<RetiredOrigins>,
 }
 
@@ -39,12 +40,13 @@ impl UnreadEntries {
     }
 }
 
-/// The entries that come next after a reader's version vector, as located in the log index.
+/// The location in the log of the entries that a reader has not seen yet.
 #[derive(Default)]
 struct NextRuns {
-    /// For each origin, the next run of consecutive entries within one log block.
+    /// For each origin (node incarnation), the next consecutive unread entries that share one log block.
     runs: BTreeMap<Origin, EntryRun>,
-    /// The part of the result that is known without reading a log block.
+    /// The ranges to skip and the newly retired origins, which are known without reading a log block. The
+    /// list of entries is still empty.
     unread: UnreadEntries,
 }
 
@@ -55,8 +57,9 @@ impl Engine {
         self.shared.log.end_position()
     }
 
-    /// Returns up to `items_max` entries of any partition that follow `place`, and the position after them.
-    /// Returns `None` if `place` is no longer in memory; use [`Self::entries_after_vector`] in that case.
+    /// Returns up to `items_max` log entries of any partition that follow `position`, and the position after
+    /// them. Returns `None` if `position` is no longer in memory; use [`Self::entries_after_vector`] in that
+    /// case.
     #[must_use]
     pub fn entries_after_position(
         &self,
@@ -66,8 +69,8 @@ impl Engine {
         self.shared.log.entries_after(place, items_max)
     }
 
-    /// Waits until the log has an entry after `place`, or until [`Self::unlogged_advance_count`] differs from
-    /// `jumps`.
+    /// Waits until the log has an entry after `position`, or until [`Self::out_of_band_vector_change_count`]
+    /// differs from `known_change_count`.
     pub async fn wait_for_log_change(&self, place: LogPosition, jumps: u64) {
         loop {
             let grown = self.shared.log.wait_for_append();
@@ -81,17 +84,18 @@ impl Engine {
         }
     }
 
-    /// Returns how many times a version vector has changed without a log entry since startup. Causes include
-    /// transfers from peers, and rejected or skipped entries.
+    /// Returns how many times since startup a partition's version vector has changed without a new log entry.
+    /// That happens, for example, when records are copied from a peer or an invalid entry is rejected.
     #[must_use]
     pub fn unlogged_advance_count(&self) -> u64 {
         self.shared.unlogged_advance_count.load(Ordering::Acquire)
     }
 
-    /// Returns a partition's log entries that follow the version vector `after`, reading at most one block.
+    /// Returns a partition's next log entries that the version vector `after` does not cover. Reads at most
+    /// one log block.
     ///
-    /// Each origin's entries are returned in sequence order, even if they arrived out of order. Origins in
-    /// `retired` are skipped, because the reader has finished with them.
+    /// The entries of each origin (node incarnation) are returned in sequence order, even if they arrived out
+    /// of order. Origins in `retired` are skipped, because the reader needs no more entries from them.
     pub async fn entries_after_vector(
         &self,
         partition: Partition,

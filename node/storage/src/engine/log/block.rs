@@ -25,15 +25,15 @@ const ENTRY_OVERHEAD_BYTES: usize = 96;
 /// One write to one session, in the form in which it is logged and replicated.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogEntry {
-    /// The origin that accepted the write.
+    /// The node that accepted the write, identified by its replica ID and incarnation (restart counter).
     pub origin: Origin,
-    /// The write's sequence number, which is counted per origin and partition.
+    /// The write's sequence number. Each node incarnation numbers its writes separately in each partition.
     pub seq: u64,
     /// The key of the record that was written.
     pub key: Key,
-    /// Whether the origin is waiting for replicas to confirm this write.
+    /// Whether the node that accepted the write is waiting for other replicas to confirm it.
     pub ack: bool,
-    /// The encoded fragment, which contains only what the write changed.
+    /// The encoded change: a session state that contains only what the write changed.
     pub fragment: Bytes,
     /// The trace context of the request that made the write. It is replicated with the entry, but is not
     /// written to disk.
@@ -53,8 +53,8 @@ impl LogEntry {
         self.view().memory_bytes()
     }
 
-    /// Returns whether this entry may be sent ahead of bulk data. That applies to revocations, and to writes
-    /// that wait for confirmation, which global logouts always do.
+    /// Returns whether this entry may be sent ahead of bulk data. Session revocations are urgent, and so are
+    /// writes that wait for other replicas to confirm them, which include all global logouts.
     #[must_use]
     pub fn is_urgent(&self) -> bool {
         self.ack || is_revocation(&self.fragment)
@@ -66,7 +66,7 @@ impl LogEntry {
     }
 }
 
-/// A log entry that borrows its fragment, for example from a block's buffer.
+/// A log entry that borrows its encoded change instead of owning it, for example from a log block's buffer.
 #[derive(Clone, Copy)]
 pub(in crate::engine) struct EntryView<'a> {
     pub(in crate::engine) origin: Origin,
@@ -88,7 +88,7 @@ impl<'a> EntryView<'a> {
         Some(Self { origin, seq, key, ack, fragment: rest.split_off(..length)? })
     }
 
-    /// Returns the entry's approximate memory usage in bytes, like [`LogEntry::bytes`].
+    /// Returns the approximate memory that this entry would use as an owned `LogEntry`, in bytes.
     pub(in crate::engine) fn memory_bytes(&self) -> usize {
         self.fragment.len() + ENTRY_OVERHEAD_BYTES
     }
@@ -106,13 +106,13 @@ fn read_varint<T: TryFrom<u64>>(rest: &mut &[u8]) -> Option<T> {
 
 /// A batch of log entries that are written to disk together.
 ///
-/// The entries stay encoded in memory. Hundreds of entries then share one allocation, and most of them are
-/// never read again.
+/// The entries stay encoded in memory, so that hundreds of them share one allocation. Decoding them up front
+/// would be wasted, because most are never read again.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub(in crate::engine) struct Block {
     pub(in crate::engine) number: u64,
-    /// The highest timestamp that this node had assigned or seen when the block was closed. It excludes
-    /// timestamps that were known by then to come from a wrong clock.
+    /// The highest timestamp that this node had assigned or received when it finished this block. Timestamps
+    /// that were already known to come from a wrong clock are left out.
     pub(in crate::engine) highest_hlc: u64,
     entry_count: u64,
     memory_bytes: usize,
@@ -141,7 +141,8 @@ impl Block {
         self.memory_bytes += entry.memory_bytes();
     }
 
-    /// Returns a copy of this block without spare capacity, and resets `self` to be the next, empty block.
+    /// Finishes this block and returns it without spare capacity. `self` becomes the next, empty block, and
+    /// keeps its buffer.
     pub(super) fn close(&mut self) -> Self {
         let closed = self.clone();
         self.encoded.clear();
@@ -153,7 +154,8 @@ impl Block {
         self.entry_count == 0
     }
 
-    /// Returns the sum of [`LogEntry::bytes`] over all entries in the block.
+    /// Returns the approximate memory that the block's entries would use as owned `LogEntry` values, in
+    /// bytes.
     pub(super) fn memory_bytes(&self) -> usize {
         self.memory_bytes
     }

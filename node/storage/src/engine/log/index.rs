@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use sojourn_model::session::{Dot, Origin};
 
-/// Consecutive entries of one origin that are stored in the same block, in sequence order.
+/// A run of log entries that come from one origin (node incarnation), have consecutive sequence numbers, and
+/// are stored in order in the same log block.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::engine) struct EntryRun {
     pub(in crate::engine) first_seq: u64,
@@ -16,10 +17,11 @@ pub(in crate::engine) struct EntryRun {
 /// The maximum number of entries in an `IndexSpan`, chosen so that a span occupies 64 bytes.
 const SPAN_ENTRIES_MAX: usize = 23;
 
-/// The block numbers of consecutive entries of one origin.
+/// A piece of the log index. It stores the block numbers of entries that have consecutive sequence numbers
+/// and come from one origin (node incarnation).
 ///
 /// The log contains millions of entries, and two entries of a partition rarely share a block. To save memory,
-/// each entry stores only a 16-bit offset from `base_block`.
+/// each entry stores only a 16-bit offset from `base_block_number`.
 #[derive(Debug)]
 struct IndexSpan {
     first_seq: u64,
@@ -28,7 +30,7 @@ struct IndexSpan {
     entry_count: u8,
     /// Whether the span's first entry was appended after the entry with the preceding sequence number.
     is_in_order: bool,
-    /// Each entry's block number minus `base_block`. The offsets never decrease.
+    /// Each entry's block number minus `base_block_number`. The offsets never decrease.
     block_offsets: [u16; SPAN_ENTRIES_MAX],
 }
 
@@ -56,7 +58,8 @@ impl IndexSpan {
         true
     }
 
-    /// Drops the entries in blocks before `block`. Returns false if the span is now empty.
+    /// Drops the span's entries whose block number is lower than `block`. Returns false if the span is now
+    /// empty.
     fn retain_from_block(&mut self, block: u64) -> bool {
         let dropped_count = self.entries().take_while(|(_, entry_block)| *entry_block < block).count();
         self.block_offsets.copy_within(dropped_count.., 0);
@@ -66,14 +69,16 @@ impl IndexSpan {
     }
 }
 
-/// Maps the dots of a partition's log entries to block numbers. Each origin's spans are sorted and disjoint.
+/// Maps the IDs of a partition's log entries to the numbers of the log blocks that contain them. For each
+/// origin (node incarnation), the spans are sorted by sequence number and do not overlap.
 #[derive(Debug, Default)]
 pub(in crate::engine) struct LogIndex {
     spans: BTreeMap<Origin, VecDeque<IndexSpan>>,
 }
 
 impl LogIndex {
-    /// Records that the entry `dot` is in `block`. If the entry is already indexed, its first block is kept.
+    /// Records that the entry with the write ID `dot` is in the given log block. Does nothing if the entry is
+    /// already indexed.
     pub(in crate::engine) fn add(&mut self, dot: Dot, base_block: u64) {
         let spans = self.spans.entry(dot.origin).or_default();
         let is_before = |span: &IndexSpan| span.first_seq <= dot.seq;
@@ -100,14 +105,15 @@ impl LogIndex {
         }
     }
 
-    /// Prefetches the span that the next entry of `origin` will update into the CPU cache.
+    /// Prefetches the part of the index that the next entry from `origin` will update into the CPU cache.
     pub(in crate::engine) fn prefetch(&self, origin: &Origin) {
         if let Some(newest) = self.spans.get(origin).and_then(VecDeque::back) {
             prefetch_index::prefetch_index(std::slice::from_ref(newest), 0);
         }
     }
 
-    /// Returns the runs of `origin`'s entries whose sequence numbers are `seq` or higher.
+    /// Returns the entries from `origin` whose sequence numbers are `seq` or higher, grouped into runs of
+    /// consecutive entries that share a log block.
     fn runs(&self, origin: &Origin, seq: u64) -> impl Iterator<Item = EntryRun> {
         let spans = self
             .spans
@@ -127,12 +133,13 @@ impl LogIndex {
         })
     }
 
-    /// Returns the first run of `origin`'s entries whose sequence numbers are `seq` or higher.
+    /// Returns the first entries from `origin` whose sequence numbers are `seq` or higher, as far as they are
+    /// consecutive and share a log block.
     pub(in crate::engine) fn first_run_from(&self, origin: &Origin, seq: u64) -> Option<EntryRun> {
         self.runs(origin, seq).next()
     }
 
-    /// Returns the origins that have entries in the log.
+    /// Returns the origins (node incarnations) that have entries in the log.
     pub(in crate::engine) fn origins(&self) -> impl Iterator<Item = Origin> {
         self.spans.keys().copied()
     }
@@ -143,7 +150,8 @@ impl LogIndex {
         entries.map(|(_, block)| block).collect::<BTreeSet<u64>>().into_iter().rev()
     }
 
-    /// Drops the entries in blocks before `block`, after the log has been truncated.
+    /// Drops the index entries whose block number is lower than `block`. Call this after the log has been
+    /// truncated.
     pub(in crate::engine) fn remove_before_block(&mut self, block: u64) {
         self.spans.retain(|_, spans| {
             spans.retain_mut(|span| span.retain_from_block(block));

@@ -30,16 +30,18 @@ use crate::engine::error::EngineError;
 use crate::store::keys::{BlockKey, StoreKey};
 use crate::store::{Store, StoreError, Tree};
 
-/// The number of closed blocks that wakes the writer when no caller is waiting and the sync interval has not
-/// elapsed. Blocks are batched because each wakeup costs two thread switches.
+/// The number of queued log blocks at which the writer is woken early, without waiting for its periodic sync
+/// or for a caller that needs a write. Waking it for every block would cost two thread switches each time.
 const WRITER_WAKE_BLOCKS: usize = 4;
 
-/// The log writer's progress, which waiting callers watch.
+/// How far the log writer has written and synced the log. Callers watch this to learn when their entries are
+/// on disk.
 #[derive(Debug, Clone, Default)]
 struct WriterProgress {
-    /// All blocks with a lower number have been written to the store.
+    /// The number of the first log block that is not yet written to the store. All earlier blocks are
+    /// written.
     written_below: u64,
-    /// All blocks with a lower number have been synced to disk.
+    /// The number of the first log block that is not yet synced to disk. All earlier blocks are synced.
     synced_below: u64,
     failure_reason: Option<Arc<str>>,
 }
@@ -49,7 +51,8 @@ struct WriterProgress {
 struct LogState {
     open_block: Block,
     write_queue: VecDeque<Arc<Block>>,
-    /// Recently closed blocks by number, which are cached until they exceed the memory limit.
+    /// A cache of the newest completed blocks, by block number. The oldest are evicted when the cache exceeds
+    /// its memory limit.
     recent_blocks: BTreeMap<u64, Arc<Block>>,
     recent_bytes: usize,
     /// The total size of the entries that are not yet written to the store, in bytes.
@@ -77,8 +80,8 @@ pub(super) struct Log {
 }
 
 impl Log {
-    /// Creates a log that continues after the blocks that are already on disk. `on_disk` maps their numbers
-    /// to their sizes in bytes.
+    /// Creates a log that continues after the blocks that are already on disk. `stored_block_sizes` maps the
+    /// numbers of those blocks to their sizes in bytes.
     pub(super) fn new(
         config: &EngineConfig,
         stored_block_sizes: BTreeMap<u64, u64>,
@@ -113,10 +116,11 @@ impl Log {
         }
     }
 
-    /// Appends an entry, and returns the number of the block that contains it.
+    /// Appends an entry whose timestamp is `hlc`, and returns the number of the block that contains it.
     ///
-    /// Timestamps above `hlc_max` came from a wrong clock, and are not carried forward into later block
-    /// headers. Otherwise, every restart would wait for the wall clock to reach such a timestamp.
+    /// Each block header stores the highest timestamp so far. A timestamp above `hlc_max` came from a wrong
+    /// clock, and is not carried forward into later headers. Otherwise, every restart would wait for the wall
+    /// clock to reach that timestamp.
     pub(super) fn append(&self, entry: EntryView<'_>, hlc: u64, hlc_max: u64) -> Result<u64, EngineError> {
         let mut blocks = self.state.lock();
         if blocks.has_failed {
@@ -146,8 +150,8 @@ impl Log {
         Ok(number)
     }
 
-    /// Closes the open block unless it is empty, and returns the number of the block that receives the next
-    /// entry.
+    /// Ends the current log block unless it is empty, and returns the number of the block that will receive
+    /// the next entry.
     pub(super) fn start_new_block(&self) -> u64 {
         let mut blocks = self.state.lock();
         self.close_open_block(&mut blocks);
@@ -230,8 +234,8 @@ impl Log {
         }
     }
 
-    /// Returns the number of the newest block that contains entries. If the log is empty, this is the number
-    /// that precedes the open block's.
+    /// Returns the number of the newest log block that contains entries. If the log has no entries, returns
+    /// the number just before that of the block that is being filled.
     pub(super) fn newest_block(&self) -> Option<u64> {
         let blocks = self.state.lock();
         if blocks.open_block.is_empty() {
@@ -241,12 +245,14 @@ impl Log {
         }
     }
 
-    /// Waits until the writer has work to do before the next sync interval.
+    /// Waits until the log writer is woken early, because a caller needs a write or a sync, or several blocks
+    /// are queued.
     pub(super) async fn wait_for_work(&self) {
         self.writer_wakeup.notified().await;
     }
 
-    /// Stops all writing permanently. After a failed write or sync, the disk's contents cannot be trusted.
+    /// Marks the log as failed, which permanently rejects all further writes. The log cannot recover, because
+    /// the disk's contents are unknown after a failed write or sync.
     pub(super) fn mark_failed(&self, detail: &str) {
         self.state.lock().has_failed = true;
         self.progress.send_modify(|progress| {
@@ -272,7 +278,7 @@ impl Log {
         self.check_health().err().unwrap_or_else(|| EngineError::not_ready("the replication log has failed"))
     }
 
-    /// Returns the block with this number if it is still in memory.
+    /// Returns the log block with the given number, if it is still in memory.
     pub(super) fn cached_block(&self, number: u64) -> Option<Arc<Block>> {
         let blocks = self.state.lock();
         if number == blocks.open_block.number {
@@ -286,7 +292,7 @@ impl Log {
         self.state.lock().written_bytes
     }
 
-    /// Returns whether the log exceeds its size limit on disk. A checkpoint allows it to be truncated.
+    /// Returns whether the log exceeds its size limit on disk.
     pub(super) fn is_too_large(&self) -> bool {
         self.state.lock().disk_bytes > self.disk_bytes_max
     }

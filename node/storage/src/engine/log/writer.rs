@@ -16,8 +16,8 @@ pub(in crate::engine) struct WriteJob {
 }
 
 impl Log {
-    /// Takes the writer's next job, or returns `None` if there is nothing to do. With `flush_all`, the job
-    /// includes the open block and syncs everything.
+    /// Takes the log writer's next job, or returns `None` if there is nothing to do. With `flush_all`, the
+    /// job also includes the partly filled current block, and syncs everything.
     pub(in crate::engine) fn take_write_job(&self, flush_all: bool) -> Option<WriteJob> {
         let mut blocks = self.state.lock();
         if blocks.has_failed {
@@ -82,11 +82,12 @@ impl Log {
         }
     }
 
-    /// Rewrites a stored block so that it contains only the entries that match `should_keep`. Must not run
-    /// concurrently with [`Self::truncate`].
+    /// Rewrites a stored log block so that it contains only the entries that match `should_keep`. Must not
+    /// run concurrently with [`Self::truncate`].
     ///
-    /// The block is kept even if it becomes empty, so that its number is not reused and its highest timestamp
-    /// is preserved. It is evicted from memory, because readers' offsets into it are no longer valid.
+    /// The block stays in the store even if it becomes empty, so that its number is not reused and its
+    /// highest timestamp is preserved. The cached copy is dropped, because readers' offsets into it are no
+    /// longer valid.
     pub(in crate::engine) fn retain_block_entries(
         &self,
         store: &dyn Store,

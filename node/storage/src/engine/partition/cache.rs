@@ -11,7 +11,7 @@ use super::PartitionState;
 /// The memory that a cached record uses in addition to its encoded state, in bytes.
 pub(in crate::engine) const SLOT_OVERHEAD_BYTES: usize = 96;
 
-/// The maximum number of slots that one eviction attempt examines.
+/// The maximum number of cache entries that one eviction attempt examines.
 pub(in crate::engine) const EVICTION_STEPS_MAX: usize = 16;
 
 /// The cache entry for one record.
@@ -24,10 +24,10 @@ pub(super) struct CacheSlot {
     pub(super) is_pinned: bool,
     /// Whether the next checkpoint must write this record.
     pub(super) is_dirty: bool,
-    /// Whether the record was accessed since the eviction cursor last passed it.
+    /// Whether the record was accessed since the CLOCK eviction algorithm last examined it.
     pub(super) is_recently_used: bool,
-    /// Whether the digest still lacks this record's hash. Hashing is postponed for records that are large or
-    /// change repeatedly, because the digest is not needed after every change.
+    /// Whether the partition's digest still lacks this record's hash. Hashing is postponed for records that
+    /// are large or change repeatedly, because the digest is not needed after every change.
     pub(super) is_unhashed: bool,
 }
 
@@ -38,10 +38,11 @@ impl CacheSlot {
 }
 
 impl PartitionState {
-    /// Returns the memory used by all cached records and by the dirty ones, in bytes.
+    /// Returns the memory used by all cached records, and by those that are waiting for a checkpoint (the
+    /// dirty records), in bytes.
     ///
-    /// Records that the current checkpoint is writing do not count as dirty. If they did, large records could
-    /// use up the dirty limit while they are written, and checkpoints would run back to back.
+    /// Records that the running checkpoint is writing do not count as dirty. If they did, large records could
+    /// use up `dirty_bytes_max` while they are written, and checkpoints would run back to back.
     pub(in crate::engine) fn cached_and_dirty_bytes(&self) -> (usize, usize) {
         (self.slots_bytes, self.dirty_bytes)
     }
@@ -56,8 +57,8 @@ impl PartitionState {
         self.eviction_history.count()
     }
 
-    /// Returns whether a record in the key range `(after, end]` may have been evicted since the eviction
-    /// count was `evictions`.
+    /// Returns whether a record in the key range `(after, end]` may have been evicted since `eviction_count`
+    /// returned `evictions`.
     pub(in crate::engine) fn may_have_evicted_in_range(
         &self,
         after: Option<Key>,
@@ -73,8 +74,8 @@ impl PartitionState {
         self.slots.prefetch(key);
     }
 
-    /// Prefetches the partition state that every write from `origin` updates, except the record itself, into
-    /// the CPU cache.
+    /// Loads the partition's bookkeeping that the next write from `origin` will update into the CPU cache.
+    /// The record itself is not loaded.
     pub(in crate::engine) fn prefetch_write(&self, origin: &Origin) {
         self.log_index.prefetch(origin);
         // `black_box` keeps the compiler from removing these reads, whose only purpose is to load the cache
@@ -125,7 +126,7 @@ impl PartitionState {
     }
 
     /// Returns the cached records whose keys are greater than `after`, in key order. A state of `None` means
-    /// that the record does not exist, even if the store still contains it.
+    /// that the record does not exist. It overrides any copy in the store, which may not be deleted yet.
     pub(in crate::engine) fn cached_records_after(
         &self,
         after: Option<Key>,

@@ -10,8 +10,8 @@ use sojourn_model::session::{Key, VersionVector};
 use super::PartitionState;
 
 impl PartitionState {
-    /// Returns a version vector that covers every write that a reader of this record may have seen. It
-    /// includes the writes that the record contains ahead of the log.
+    /// Returns a version vector that covers every write that a reader of the record at `key` may have seen.
+    /// That includes writes that arrived in a peer's full state before their log entries did.
     pub(in crate::engine) fn writes_visible_in_record(
         &mut self,
         key: &Key,
@@ -29,7 +29,8 @@ impl PartitionState {
         seen
     }
 
-    /// Returns whether the record at `key` contains all of its writes that `required` covers.
+    /// Returns whether the record at `key` is at least as new as the version vector `required`, meaning that
+    /// it contains every write to that record that the vector covers.
     pub(in crate::engine) fn record_covers(&self, key: &Key, required: &VersionVector, now_ms: u64) -> bool {
         self.vectors.covers(required, now_ms)
             || self
@@ -38,8 +39,9 @@ impl PartitionState {
                 .is_some_and(|unconfirmed| self.vectors.covers(&unconfirmed, now_ms))
     }
 
-    /// Records that a peer's state was merged into a record. The first vector covers the writes that the
-    /// state definitely contains, and the second those that it may contain.
+    /// Tracks the writes that merging a peer's full state brought into the record at `key`. The first of
+    /// `vectors` covers the writes that the state definitely contains, and the second covers those that it
+    /// may contain.
     pub(in crate::engine) fn record_state_merge(
         &mut self,
         key: Key,
@@ -49,8 +51,8 @@ impl PartitionState {
         self.ahead_of_log.record_merge(key, vectors, self.vectors.contiguous(), now);
     }
 
-    /// Records that the records of a transfer are about to be merged. `seen` covers all writes that they may
-    /// contain.
+    /// Tracks the writes in a batch of records that a peer has copied to this node. Call this before merging
+    /// the batch. `seen` covers all writes that the records may contain.
     pub(in crate::engine) fn record_incoming_transfer(&mut self, seen: &VersionVector, now: Duration) {
         self.ahead_of_log.record_transfer(seen, self.vectors.contiguous(), now);
     }

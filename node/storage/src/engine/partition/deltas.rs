@@ -16,13 +16,13 @@ use sojourn_model::session::{Key, Name, Session};
 /// The parts of a record that have changed since it was last written in full.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::engine) enum ChangeScope {
-    /// Only these fields have changed, and possibly the time of last use.
+    /// Only the named fields have changed, apart from the session's time of last use.
     Fields(FieldNames),
-    /// The change cannot be expressed as a delta, so the record must be written in full.
+    /// The change cannot be stored as a set of changed fields, so the record must be written in full.
     WholeRecord,
 }
 
-/// The names of some of a session's attributes, counters and sets.
+/// A set of field names of one session, grouped into attributes, counters and sets.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(in crate::engine) struct FieldNames {
     attributes: BTreeSet<Name>,
@@ -34,11 +34,13 @@ pub(in crate::engine) struct FieldNames {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::engine) struct DeltaState {
     pub(in crate::engine) change_scope: ChangeScope,
-    /// Whether the store currently contains a delta for the record.
+    /// Whether the store has a delta for the record, which contains the fields that changed after its last
+    /// full copy.
     pub(in crate::engine) has_delta: bool,
 }
 
-/// The delta state of each large cached record that has a full copy in the store.
+/// Tracks how each large cached record differs from its full copy in the store, so that a checkpoint can
+/// write only the changed fields.
 #[derive(Debug, Default)]
 pub(super) struct DeltaTracker {
     by_key: BTreeMap<Key, DeltaState>,
@@ -51,8 +53,8 @@ impl Default for ChangeScope {
 }
 
 impl ChangeScope {
-    /// Returns the scope of the change that `fragment` makes to `record`. Records smaller than
-    /// `base_bytes_min` never have deltas, so their fields are not tracked.
+    /// Returns which parts of `record` the write `fragment` changes. For a record smaller than
+    /// `base_bytes_min`, returns `WholeRecord`, because small records are always written in full.
     pub(in crate::engine) fn for_write(
         fragment: &Session,
         record: Option<&Bytes>,
@@ -86,7 +88,7 @@ impl FieldNames {
         }
     }
 
-    /// Returns the field names in the form that is needed to extract an excerpt of the record.
+    /// Converts the names to an `EntrySelection`, which is used to decode only these fields of a record.
     pub(in crate::engine) fn to_parts(&self) -> EntrySelection<'_> {
         fn as_strs(names: &BTreeSet<Name>) -> Vec<&str> {
             names.iter().map(|name| &**name).collect()
@@ -107,7 +109,8 @@ impl FieldNames {
 }
 
 impl DeltaState {
-    /// Returns the state of a record that matches the store, given the record's stored delta if it has one.
+    /// Returns the delta state of a record that has no unsaved changes. `delta` contains the changed fields
+    /// that are stored next to the record's full copy, if there are any.
     pub(in crate::engine) fn from_stored_delta(delta: Option<&Session>) -> Self {
         Self {
             change_scope: delta.map_or_else(ChangeScope::default, ChangeScope::from_fragment),
@@ -117,15 +120,16 @@ impl DeltaState {
 }
 
 impl DeltaTracker {
-    /// Starts tracking a record that was loaded from the store, if it is large.
+    /// Starts tracking a record that was loaded from the store. Does nothing if `delta_state` is `None`,
+    /// which means that the record is small.
     pub(super) fn record_loaded(&mut self, key: Key, base: Option<DeltaState>) {
         if let Some(base) = base {
             self.by_key.insert(key, base);
         }
     }
 
-    /// Marks a record's stored data as corrupt, so that the next checkpoint replaces the full copy and
-    /// removes any delta.
+    /// Marks a record's stored data as corrupt, so that the next checkpoint rewrites the whole record and
+    /// removes any separately stored changes.
     pub(super) fn mark_corrupt(&mut self, key: Key) {
         self.by_key.insert(key, DeltaState { change_scope: ChangeScope::WholeRecord, has_delta: true });
     }
@@ -136,7 +140,7 @@ impl DeltaTracker {
         }
     }
 
-    /// Records that the attributes in `names` were overwritten.
+    /// Adds the attributes in `names` to the changed fields of the record at `key`.
     pub(super) fn record_overwrite<'n>(&mut self, key: &Key, names: impl Iterator<Item = &'n str>) {
         if let Some(DeltaState { change_scope: ChangeScope::Fields(entries), .. }) = self.by_key.get_mut(key)
         {
@@ -149,18 +153,19 @@ impl DeltaTracker {
         self.by_key.remove(key);
     }
 
-    /// Returns a record's delta state for a checkpoint, and starts tracking changes for the next checkpoint.
+    /// Returns how a record differs from its full copy in the store, for the checkpoint that is starting.
+    /// Changes from now on are tracked for the next checkpoint.
     pub(super) fn take_for_checkpoint(&mut self, key: Key, is_large: bool) -> Option<DeltaState> {
         let taken = self.by_key.remove(&key);
         // Assume that the checkpoint writes the record in full. If it writes a delta instead,
-        // `record_delta_written` corrects this state.
+        // `on_delta_written` corrects this state.
         if is_large {
             self.by_key.insert(key, DeltaState::from_stored_delta(None));
         }
         taken
     }
 
-    /// Records that a checkpoint wrote a delta with these fields instead of the full record.
+    /// Notes that a checkpoint wrote only the fields in `fields` (a delta) instead of the whole record.
     pub(super) fn record_delta_written(&mut self, key: &Key, entries: FieldNames) {
         let Some(base) = self.by_key.get_mut(key) else { return };
         base.has_delta = true;

@@ -6,7 +6,8 @@ use sojourn_model::session::Key;
 
 use crate::engine::digest::PartitionDigest;
 
-/// A digest rebuild in progress, which covers the current state of all records up to `last_key`.
+/// The progress of recomputing a partition's digest. It includes the current state of all records up to
+/// `last_scanned_key`.
 ///
 /// A rebuild is needed after a record is lost on disk. The old digest still includes that record's hash,
 /// which cannot be subtracted without the lost state.
@@ -22,8 +23,8 @@ impl DigestRebuild {
         self.last_key
     }
 
-    /// Applies a record's change to the partial digest. Records beyond `last_key` are ignored, because the
-    /// rebuild will read their latest state later.
+    /// Applies a record's change to the digest that is being rebuilt. Records beyond `last_scanned_key` are
+    /// ignored, because the rebuild will read their latest state later.
     pub(in crate::engine) fn apply_change(
         &mut self,
         key: &Key,
@@ -41,8 +42,8 @@ impl DigestRebuild {
         }
     }
 
-    /// Adds the next page, which contains the records up to `end`, or all remaining records if `end` is
-    /// `None`. Returns the finished digest after the last page.
+    /// Adds the next page of records to the digest. `end` is the last key that the page covers, or `None` for
+    /// the last page. Returns the finished digest after the last page.
     pub(in crate::engine) fn add_page(
         &mut self,
         records: &[(Key, Bytes)],

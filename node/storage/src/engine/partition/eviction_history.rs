@@ -5,8 +5,8 @@ use std::collections::VecDeque;
 
 use sojourn_model::session::Key;
 
-/// The number of evicted keys to remember. A read that started before all of these evictions is treated as
-/// stale.
+/// The number of evicted keys to remember. If more records than this are evicted during a store read, the
+/// read's result is treated as stale.
 const KEYS_MAX: usize = 1_024;
 
 /// The keys of the most recently evicted records, oldest first.
@@ -18,7 +18,8 @@ pub(super) struct EvictionHistory {
 }
 
 impl EvictionHistory {
-    /// Creates a history that starts at `count` evictions, whose keys are unknown.
+    /// Creates an empty history whose eviction count starts at `count`. The keys of those earlier evictions
+    /// are unknown.
     pub(super) fn starting_at(count: u64) -> Self {
         Self { keys: VecDeque::new(), count }
     }

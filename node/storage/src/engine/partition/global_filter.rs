@@ -17,15 +17,15 @@ use sojourn_model::session::{DecodeLimits, Key};
 /// startup, the false positive rate is about 5%.
 const FILTER_WORDS: usize = 1 << 17;
 
-/// The number of revision counters. Records are mapped to counters by hash, so several records share each
-/// counter.
+/// The number of counters that track record changes. Records are mapped to counters by hash, so several
+/// records share each counter.
 const REVISION_COUNTERS: usize = 1 << 10;
 
-/// A lock-free summary of the global partition, which shows whether a record may contain logouts or may have
-/// changed.
+/// A lock-free summary of the global partition, which stores policies and global logouts. It shows whether a
+/// record may contain a logout, and whether a record may have changed.
 #[derive(Debug)]
 pub struct GlobalFilter {
-    /// A Bloom filter of the records that contain logouts or are incomplete.
+    /// A Bloom filter of the keys whose records contain a logout, or lack writes that might include one.
     logout_bloom: Vec<AtomicU64>,
     /// Whether all records that were on disk at startup have been added to the filter.
     is_complete: AtomicBool,
@@ -44,8 +44,8 @@ impl Default for GlobalFilter {
 }
 
 impl GlobalFilter {
-    /// Returns whether the record at `key` may contain a logout. If this returns false, the record does not
-    /// exist or ends no sessions.
+    /// Returns whether the record at `key` may contain a logout. If this returns false, the record either
+    /// does not exist or contains no logout.
     pub fn may_end_sessions(&self, key: &Key) -> bool {
         let (word, bits) = self.word_and_mask(key);
         !self.is_complete.load(SeqCst) || word.load(SeqCst) & bits == bits
@@ -66,7 +66,8 @@ impl GlobalFilter {
         }
     }
 
-    /// Adds an incomplete record to the Bloom filter, because its missing writes may include a logout.
+    /// Adds the key of a record that lacks some writes to the Bloom filter, because those writes may include
+    /// a logout.
     pub(super) fn add_incomplete_record(&self, key: &Key) {
         self.add_key(key);
         self.bump_revision(key);

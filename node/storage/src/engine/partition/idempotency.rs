@@ -13,7 +13,8 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_128_with_seed};
 pub(in crate::engine) struct WriteOutcome {
     pub(in crate::engine) reply: Reply,
     pub(in crate::engine) dot: Option<Dot>,
-    /// The log block that a `SYNCED` retry waits for.
+    /// The number of the log block that contains the write, or `None` if nothing was logged. A retry with
+    /// `SYNCED` durability waits until this block is synced.
     pub(in crate::engine) block: Option<u64>,
 }
 
@@ -67,8 +68,8 @@ pub(in crate::engine) struct IdempotencyWindow {
     oldest_serial: u32,
     /// The entries' serial numbers, indexed by request hash.
     ///
-    /// The table is never iterated, so its order cannot affect determinism. Deliberate hash collisions cost
-    /// at most one comparison per entry.
+    /// The table is never iterated, so its order cannot affect determinism. A client that provokes hash
+    /// collisions can at worst make a lookup compare every entry once.
     serials_by_hash: HashTable<u32>,
     entries_max: usize,
     age_max_ms: u64,
@@ -90,7 +91,8 @@ impl IdempotencyWindow {
         xxh3_128_with_seed(idempotency_key, xxh3_64(&key.0))
     }
 
-    /// Returns the outcome of the original request with this hash, if it is still remembered.
+    /// Returns the saved outcome of the request with this hash, or `None` if that request is unknown or too
+    /// old.
     pub(in crate::engine) fn find(&mut self, request_hash: u128, now_ms: u64) -> Option<WriteOutcome> {
         self.remove_expired(now_ms);
         let item = |number: &u32| self.entries.get(number.wrapping_sub(self.oldest_serial) as usize);
@@ -104,8 +106,8 @@ impl IdempotencyWindow {
             .map(|item| item.outcome.to_outcome())
     }
 
-    /// Saves the outcome of a request that [`Self::find`] did not find. Evicts the oldest entry if the window
-    /// is full.
+    /// Saves the outcome of a request for which [`Self::find_outcome`] returned `None`. Evicts the oldest
+    /// entry if the cache is full.
     pub(in crate::engine) fn remember(&mut self, request_hash: u128, outcome: WriteOutcome, now_ms: u64) {
         if self.entries_max == 0 {
             return;

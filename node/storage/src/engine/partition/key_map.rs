@@ -12,11 +12,12 @@
 use prefetch_index::prefetch_index;
 use sojourn_model::session::{Key, Partition};
 
-/// The average bucket length right after a rebuild. The map is rebuilt when the average doubles or falls to a
-/// quarter of this.
+/// The average number of entries per bucket right after the map is rebuilt. The map is rebuilt when the
+/// average grows to twice this value, or falls to a quarter of it.
 const TARGET_BUCKET_LEN: usize = 8;
 
-/// The range of keys that belong to a partition, expressed in terms of their first eight bytes.
+/// The range of keys that belong to a partition. Only the first eight bytes of a key are considered, as a
+/// big-endian number.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::engine) struct KeyRange {
     start: u64,
@@ -34,8 +35,8 @@ impl KeyRange {
         Self { start: u64::from(prefix).rotate_right(prefix_bits), prefix_bits }
     }
 
-    /// Returns the relative position of `key` within the range, in units of 2^-64. Keys outside the range are
-    /// clamped to its ends.
+    /// Returns how far into the range `key` lies, as a fraction from 0 to 1 in units of 2^-64. Keys outside
+    /// the range are clamped to its ends.
     fn relative_position(self, key: &Key) -> u64 {
         let leading = (u128::from_be_bytes(key.0) >> 64) as u64;
         leading.saturating_sub(self.start).min(u64::MAX >> self.prefix_bits) << self.prefix_bits
@@ -129,8 +130,8 @@ impl<V> KeyMap<V> {
         (bucket, at.map_or_else(|at| at, |at| at + 1))
     }
 
-    /// Returns the index of the bucket for `key`, and the key's position in that bucket in the format of
-    /// `binary_search`.
+    /// Returns the index of the bucket for `key`, and the key's position in that bucket. The position is `Ok`
+    /// if the key is present, and otherwise `Err` with the index at which to insert it.
     fn search(&self, key: &Key) -> (usize, Result<usize, usize>) {
         let (bucket, fraction) = split_fraction(self.range.relative_position(key), self.buckets.len());
         let entries = &self.buckets[bucket];

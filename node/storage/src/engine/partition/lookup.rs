@@ -12,24 +12,26 @@ pub(in crate::engine) enum Lookup {
     Found(Bytes),
     /// The record exists neither in the cache nor in the store.
     Absent,
-    /// The record was lost on disk, and its full state must be fetched from a peer.
+    /// The local copy of the record was lost, for example to disk corruption. The record must not be used
+    /// until its full state is fetched from a peer.
     Quarantined,
-    /// The record must be read from the store. `evictions` is the current eviction count, which later shows
-    /// whether the read has become stale.
+    /// The record must be read from the store. `eviction_count` is the partition's eviction count at the time
+    /// of the miss, which later shows whether that read has become stale.
     CacheMiss { evictions: u64 },
 }
 
 /// The result of reading a record from the store.
 #[derive(Debug, Clone)]
 pub(in crate::engine) enum StoredRecord {
-    /// The record's validated state, and its delta state if the record is large.
+    /// A valid record, with its encoded state. For a large record, the second field says which of its fields
+    /// are stored separately from its last full copy.
     Intact(Bytes, Option<DeltaState>),
     Absent,
     /// The stored bytes are not a valid record.
     Corrupt,
 }
 
-/// A store read that was made after a cache miss.
+/// The result of reading a record from the store after a cache miss.
 #[derive(Debug, Clone)]
 pub(in crate::engine) struct LoadedRecord {
     pub(in crate::engine) key: Key,

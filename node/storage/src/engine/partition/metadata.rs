@@ -30,14 +30,17 @@ const VERSION_CURRENT: u8 = 3;
 #[derive(Debug, PartialEq, Eq)]
 pub(in crate::engine) enum StoredPartition {
     Active(Box<PartitionMetadata>),
-    /// The partition was released, and the disk may still contain some of its data (see `cleanup::release`).
+    /// The partition has moved to other nodes, and this disk may still contain some of its data (see
+    /// `cleanup::release`).
     Released {
-        /// The partition's entries in log blocks before this one are obsolete.
+        /// The number of the first log block that was started after the partition moved away. The partition's
+        /// entries in earlier blocks are obsolete.
         before_block: u64,
     },
 }
 
-/// Encodes the marker that replaces the metadata of a released partition.
+/// Encodes the marker that replaces a partition's metadata on disk once the partition has moved to other
+/// nodes.
 pub(in crate::engine) fn encode_released_marker(before_block: u64) -> Vec<u8> {
     let mut out = vec![VERSION_RELEASED_MARKER];
     put_number(&mut out, before_block);
@@ -78,10 +81,10 @@ impl PartitionMetadata {
         out
     }
 
-    /// Decodes the output of [`Self::encode`] or [`encode_released_marker`].
+    /// Decodes the output of [`Self::encode`] or [`encode_release_marker`].
     ///
     /// # Errors
-    /// Returns [`Malformed`] if the bytes are not in either format.
+    /// Returns [`MalformedDataError`] if the bytes are not in either format.
     pub(in crate::engine) fn decode(bytes: Vec<u8>) -> Result<StoredPartition, Malformed> {
         let mut reader = Reader::new(Bytes::from(bytes));
         let version = reader.read_byte()?;

@@ -50,7 +50,7 @@ use metadata::PartitionMetadata;
 use stored_keys::StoredKeyFilter;
 use vectors::ReceivedDots;
 
-/// Records of at least this size are hashed lazily, when the digest is requested.
+/// The record size in bytes from which hashing is postponed until the partition's digest is requested.
 const LAZY_HASH_BYTES_MIN: usize = 4 << 10;
 
 /// The in-memory state of one partition.
@@ -59,13 +59,14 @@ pub(super) struct PartitionState {
     /// The record cache.
     slots: KeyMap<CacheSlot>,
     slots_bytes: usize,
-    /// The number of slots that contain a record. If the partition has more records than this, the rest are
-    /// only in the store.
+    /// The number of records in the cache, not counting entries that only mark a key as absent. Any other
+    /// records of the partition are only in the store.
     cached_count: u64,
-    /// Recent evictions, which show whether a record that was read from the store may be stale.
+    /// The recently evicted keys. If a record was evicted while it was being read from the store, the result
+    /// of that read may be stale.
     eviction_history: EvictionHistory,
     stored_keys: StoredKeyFilter,
-    /// The hand of the CLOCK eviction algorithm, which is the last key that it examined.
+    /// The last key that the CLOCK eviction algorithm examined. The next eviction attempt continues after it.
     eviction_cursor: Option<Key>,
     /// The keys of the records that have changed since the last checkpoint began. Their slots have
     /// [`CacheSlot::is_dirty`] set.
@@ -74,34 +75,37 @@ pub(super) struct PartitionState {
     deltas: DeltaTracker,
     /// The keys of the records that the current checkpoint is writing to the store.
     flushing_keys: Vec<Key>,
-    /// The keys of records that contain writes merged from a peer's state. Those writes are not in the log,
-    /// so only a checkpoint makes them durable.
+    /// The keys of records into which a peer's full state was merged. Such a merge is not written to the log,
+    /// so only a checkpoint makes it durable.
     unlogged_keys: BTreeSet<Key>,
     metadata_changed: bool,
     /// The keys of records whose full state must be fetched from a peer.
     partial_keys: BTreeSet<Key>,
-    /// Partial records whose content may have been lost on disk. Each key maps to the writes that the
-    /// partition had received when the loss was detected.
+    /// The records whose local copy may have been lost, for example to disk corruption. Each key maps to the
+    /// writes that the partition had received when the loss was detected. A peer's copy must include those
+    /// writes to repair the record.
     lost_records: BTreeMap<Key, VersionVector>,
     digest: PartitionDigest,
-    /// The keys of the slots that have [`CacheSlot::is_unhashed`] set. These slots are pinned, and a
-    /// checkpoint hashes them first.
+    /// The keys of the records whose hashes are not yet included in `digest`. These records cannot be
+    /// evicted, and the next checkpoint hashes them before it writes the digest.
     unhashed_keys: Vec<Key>,
-    /// The filter for logouts and policy changes. It is `None` except in the global partition.
+    /// The summary that lets requests check for global logouts and policy changes without locking this
+    /// partition. It is `None` except in the global partition.
     global_filter: Option<Arc<GlobalFilter>>,
     /// The progress of a digest rebuild, if one is running. Until the rebuild finishes, only the record count
     /// in `digest` is correct.
     digest_rebuild: Option<DigestRebuild>,
-    /// The oldest log block with an entry that the next checkpoint must cover.
+    /// The number of the oldest log block with a write that no checkpoint has picked up yet.
     oldest_dirty_block: Option<u64>,
-    /// The oldest log block with an entry that the checkpoint in progress covers.
+    /// The number of the oldest log block with a write that the running checkpoint is storing.
     oldest_flushing_block: Option<u64>,
     pub(super) vectors: ReceivedDots,
     ahead_of_log: WritesAheadOfLog,
     pub(super) log_index: LogIndex,
     pub(super) idempotency_window: IdempotencyWindow,
-    /// The last sequence number that this run had assigned when it released the partition, or 0 if it has not
-    /// released the partition.
+    /// The last sequence number that this node had assigned in the partition before the partition moved to
+    /// other nodes, or 0 if it has not moved since startup. It prevents reusing a number if the partition
+    /// comes back.
     last_seq_at_release: u64,
     pending_cleanup: Option<released::PendingCleanup>,
 }
@@ -149,7 +153,8 @@ impl PartitionState {
         }
     }
 
-    /// Marks this as the global partition, and returns its new filter. Call this before any record changes.
+    /// Marks this as the global partition, which stores policies and global logouts, and returns a new
+    /// lock-free summary of it. Call this before any record changes.
     pub(super) fn make_global(&mut self) -> Arc<GlobalFilter> {
         let filter = self.global_filter.insert(Arc::default());
         self.partial_keys.iter().for_each(|key| filter.add_incomplete_record(key));
@@ -163,7 +168,7 @@ impl PartitionState {
         self.digest.records
     }
 
-    /// Returns the partition's digest, after adding the hashes that were postponed.
+    /// Returns the partition's digest, after hashing the records whose hashing was postponed.
     pub(super) fn digest(&mut self) -> PartitionDigest {
         for key in std::mem::take(&mut self.unhashed_keys) {
             let Some(slot) = self.slots.get_mut(&key) else { continue };
@@ -178,16 +183,17 @@ impl PartitionState {
         &self.partial_keys
     }
 
-    /// Returns a record's state if it is cached, and marks it as recently used. A record that
-    /// [`Self::look_up`] has just returned is always cached.
+    /// Returns a record's encoded state if it is cached, and marks the record as recently used. A record that
+    /// [`Self::look_up_record`] has just returned is always cached.
     pub(super) fn cached_state(&mut self, key: &Key) -> Option<&Bytes> {
         let slot = self.slots.get_mut(key)?;
         slot.is_recently_used = true;
         slot.state.as_ref()
     }
 
-    /// Looks up a record in the cache. On a cache miss, uses and caches `loaded`, the result of an earlier
-    /// store read, unless that result may be stale.
+    /// Looks up a record in the cache. `loaded` is the result of reading the record from the store after an
+    /// earlier cache miss. If the record is still not cached, that result is cached and returned, unless it
+    /// may be stale.
     pub(super) fn look_up(&mut self, key: &Key, loaded: Option<&LoadedRecord>) -> Lookup {
         if let Some(slot) = self.slots.get_mut(key) {
             slot.is_recently_used = true;
@@ -229,14 +235,15 @@ impl PartitionState {
         }
     }
 
-    /// Returns the lookup result for a key that has no record: quarantined if the key is marked as partial,
-    /// and absent otherwise.
+    /// Returns the lookup result for a key that has no record. It is `Quarantined` if the record is waiting
+    /// to be fetched from a peer, and `Absent` otherwise.
     fn missing_record_lookup(&self, key: &Key) -> Lookup {
         if self.partial_keys.contains(key) { Lookup::Quarantined } else { Lookup::Absent }
     }
 
     /// Replaces a record, or removes it if `state` is `None`. `old_state` must be the state that
-    /// [`Self::look_up`] returned. `is_partial` says whether the new state is partial.
+    /// [`Self::look_up_record`] returned. `is_partial` says whether the new state lacks writes that must be
+    /// fetched from a peer.
     pub(super) fn replace_record(
         &mut self,
         key: Key,
@@ -328,8 +335,8 @@ impl PartitionState {
         self.stored_keys.begin_rebuild(self.digest.records);
     }
 
-    /// Adds a page of scanned records to the stored-key filter that is being rebuilt, and to the global
-    /// filter if this partition has one.
+    /// Adds a page of scanned records to the Bloom filter of stored keys that is being rebuilt. In the global
+    /// partition, also adds them to the Bloom filter of logouts.
     pub(super) fn add_to_filter_rebuild(&mut self, records: &[(Key, Bytes)]) {
         self.stored_keys.add_scanned_keys(records.iter().map(|(key, _)| key));
         if let Some(filter) = &self.global_filter {
@@ -337,14 +344,16 @@ impl PartitionState {
         }
     }
 
-    /// Activates the rebuilt filter, so that lookups of other keys skip the disk. Call this only after a full
-    /// scan of the cache and the store that started after `begin_filter_rebuild`.
+    /// Activates the rebuilt Bloom filter of stored keys, so that lookups of keys that are not in it skip the
+    /// disk. Call this only after a full scan of the cache and the store that started after
+    /// `begin_key_filter_rebuild`.
     pub(super) fn finish_filter_rebuild(&mut self) {
         self.stored_keys.finish_rebuild();
         self.global_filter.iter().for_each(|filter| filter.mark_complete());
     }
 
-    /// Marks a record as containing writes that are not in the log.
+    /// Marks a record as containing writes that are not in the log, and that only a checkpoint can make
+    /// durable.
     pub(super) fn mark_unlogged(&mut self, key: Key) {
         self.unlogged_keys.insert(key);
     }
@@ -358,7 +367,8 @@ impl PartitionState {
         self.unlogged_keys.contains(key)
     }
 
-    /// Records that `block` contains an entry that the next checkpoint must cover.
+    /// Notes that the log block `block` contains a write that is not checkpointed yet, so that log truncation
+    /// keeps the block.
     pub(super) fn record_logged_block(&mut self, block: u64) {
         self.oldest_dirty_block.get_or_insert(block);
         self.metadata_changed = true;

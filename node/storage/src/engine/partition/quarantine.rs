@@ -13,7 +13,8 @@ use super::deltas::ChangeScope;
 use super::digest_rebuild::DigestRebuild;
 
 impl PartitionState {
-    /// Removes an uncached record that is corrupt on disk, marks it as lost, and starts a digest rebuild.
+    /// Removes an uncached record that is corrupt on disk, and marks it as lost until a peer's copy replaces
+    /// it. Also starts rebuilding the partition's digest.
     pub(super) fn quarantine(&mut self, key: Key) {
         self.digest.records = self.digest.records.saturating_sub(1);
         // The lost state's hash is unknown and cannot be subtracted, so the digest must be rebuilt.
@@ -26,8 +27,9 @@ impl PartitionState {
         self.update_slot(key, |_| None);
     }
 
-    /// Marks a record as lost because the sender of a transfer did not have its full state. A copy can
-    /// restore the record only if it also covers `vector`.
+    /// Marks a record as lost, because the peer that copied this partition to this node did not have the
+    /// record's full state. Another peer's copy can repair the record only if it contains all writes that
+    /// this partition has received, and all writes in `vector`.
     pub(in crate::engine) fn mark_missing(&mut self, key: Key, vector: &VersionVector) {
         let seen = self.vectors.highest_received();
         self.lost_records.entry(key).or_insert(seen).merge(vector.clone());
@@ -36,19 +38,20 @@ impl PartitionState {
         self.mark_metadata_changed();
     }
 
-    /// Clears a record's partial mark after merging a full state changed nothing. A lost record stays
-    /// partial.
+    /// Notes that a record no longer needs to be fetched, because a peer's full state added nothing to it.
+    /// Does nothing if the record's local copy was lost.
     pub(in crate::engine) fn mark_complete(&mut self, key: &Key) {
         if !self.lost_records.contains_key(key) && self.partial_keys.remove(key) {
             self.mark_metadata_changed();
         }
     }
 
-    /// Returns whether a peer's state, which contains all writes in `covered`, may restore the record. If so,
-    /// the record is no longer marked as lost.
+    /// Returns whether a peer's state, which contains all writes in `covered`, may be merged into the record
+    /// at `key`. That is always true unless the local copy was lost. If a lost record may be restored, its
+    /// lost mark is cleared.
     ///
-    /// A lost record can be restored only by a peer that has all the lost writes. This node's version vector
-    /// already includes those writes, so no peer would resend them.
+    /// Only a state that has all the lost writes may restore the record. No peer would resend a missing
+    /// write, because this node's version vector already includes it.
     pub(in crate::engine) fn try_accept_restore(
         &mut self,
         key: &Key,
@@ -65,8 +68,9 @@ impl PartitionState {
         true
     }
 
-    /// Returns whether the record is lost and `vector` covers all writes that were lost with it. That
-    /// includes writes whose log entries are still awaited, because one of them may have ended the session.
+    /// Returns whether the record's local copy was lost, and `vector` covers every write that the copy may
+    /// have contained. That includes writes whose log entries have not arrived yet, because one of them may
+    /// have revoked the session.
     pub(in crate::engine) fn are_lost_writes_covered(
         &mut self,
         key: &Key,
@@ -79,7 +83,8 @@ impl PartitionState {
         covers(vector, &lost)
     }
 
-    /// Stops waiting for a copy of a lost record. The session has ended, so no peer will send its full state.
+    /// Stops waiting for a peer's copy of a lost record. Call this if the session has expired or was deleted,
+    /// because no peer will then send its full state.
     pub(in crate::engine) fn abandon_repair(&mut self, key: Key) {
         if self.partial_keys.contains(&key) && !sojourn_model::injected_bug!(OverIsWaitedFor) {
             self.replace_record(key, None, None, false, ChangeScope::WholeRecord);
@@ -91,8 +96,8 @@ impl PartitionState {
         self.digest_rebuild.as_ref()
     }
 
-    /// Adds the page of records that follows `after` to the digest rebuild. Ignores the page if the rebuild
-    /// has restarted in the meantime.
+    /// Adds a page of records to the digest that is being rebuilt. The page covers the keys in `(after,
+    /// end]`, and is ignored if the rebuild has restarted since the page was requested.
     pub(in crate::engine) fn advance_digest_rebuild(
         &mut self,
         after: Option<Key>,

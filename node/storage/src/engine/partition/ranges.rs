@@ -7,11 +7,11 @@ use sojourn_model::session::{Dot, Origin};
 
 use crate::engine::codec::{Malformed, Reader, put_number, put_origin};
 
-/// A set of dots, stored as inclusive ranges of sequence numbers per origin. Adjacent ranges are always
-/// merged.
+/// A set of write IDs (dots), stored as inclusive ranges of sequence numbers for each origin (node
+/// incarnation). Adjacent ranges are always merged.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct DotRanges {
-    /// Each origin's ranges, as a map from the first sequence number to the last.
+    /// For each origin, a map from the first sequence number of each range to its last.
     by_origin: BTreeMap<Origin, BTreeMap<u64, u64>>,
     range_count: usize,
 }
@@ -25,7 +25,8 @@ impl DotRanges {
         self.range_end(dot).is_some()
     }
 
-    /// Returns the last sequence number of the range that contains `dot`.
+    /// Returns the last sequence number of the range that contains the write ID `dot`, or `None` if `dot` is
+    /// not in the set.
     pub(super) fn range_end(&self, dot: Dot) -> Option<u64> {
         self.range_containing(dot).map(|(_, last)| last)
     }
@@ -35,7 +36,7 @@ impl DotRanges {
         (dot.seq <= *last).then_some((*first, *last))
     }
 
-    /// Returns each origin's lowest range as `(origin, first, last)`.
+    /// Returns the range with the lowest sequence numbers of each origin, as `(origin, first, last)`.
     pub(super) fn lowest_ranges(&self) -> impl Iterator<Item = (Origin, u64, u64)> {
         self.by_origin.iter().filter_map(|(origin, ranges)| {
             ranges.first_key_value().map(|(first, last)| (*origin, *first, *last))
@@ -102,8 +103,8 @@ impl DotRanges {
         }
     }
 
-    /// Removes the ranges of `origin` that continue the contiguous prefix ending at `prefix_end`. Returns the
-    /// new end of the prefix.
+    /// Extends a gapless run of sequence numbers that ends at `prefix_end`. Removes each range of `origin`
+    /// that overlaps or directly follows the run, and returns the run's new end.
     pub(super) fn absorb_into_prefix(&mut self, origin: Origin, mut prefix_end: u64) -> u64 {
         while let Some((first, last)) = self.by_origin.get(&origin).and_then(BTreeMap::first_key_value) {
             let first = *first;
@@ -117,7 +118,7 @@ impl DotRanges {
         prefix_end
     }
 
-    /// Removes the lowest range of the first origin.
+    /// Removes the first range in sort order, which is the lowest range of the lowest origin.
     pub(super) fn remove_lowest(&mut self) {
         let lowest = self.lowest_ranges().next();
         if let Some((origin, first, _)) = lowest {

@@ -10,22 +10,24 @@ use super::idempotency::IdempotencyWindow;
 use super::metadata::PartitionMetadata;
 use super::{KeyRange, PartitionState};
 
-/// The log blocks that still contain entries of a released partition.
+/// The log blocks that still contain entries of a partition that has moved to other nodes.
 #[derive(Debug)]
 pub(in crate::engine) struct PendingCleanup {
-    /// All of the partition's obsolete entries are in log blocks before this one.
+    /// The number of the first log block that was started after the partition moved away. All of the
+    /// partition's obsolete entries are in earlier blocks.
     pub(in crate::engine) before_block: u64,
-    /// The numbers of the blocks that contain such entries.
+    /// The numbers of the log blocks that contain the partition's obsolete entries.
     pub(in crate::engine) blocks: BTreeSet<u64>,
 }
 
 impl PartitionState {
-    /// Drops all of the partition's in-memory state, including its version vector.
+    /// Drops all in-memory state of a partition that has moved to other nodes, including its version vector.
     ///
-    /// The vector must not outlive the records. If a later layout assigned the partition to this node again,
-    /// peers would not resend the records. Peers would also conclude that the missing sessions had ended.
+    /// The vector must be dropped together with the records. Otherwise, if the partition came back, peers
+    /// would not resend the records, and would conclude that the missing sessions had been deleted.
     ///
-    /// The last sequence number of `origin`, this node's current run, is kept so that no dot is reused.
+    /// `origin` is this node's current origin. Its last sequence number is kept, so that no write ID is
+    /// reused.
     pub(in crate::engine) fn release(
         &mut self,
         origin: Origin,
@@ -49,7 +51,8 @@ impl PartitionState {
         self.pending_cleanup = Some(PendingCleanup { before_block, blocks });
     }
 
-    /// Creates the startup state of a released partition that still has data on disk.
+    /// Creates the state, at startup, of a partition that has moved to other nodes but still has data on this
+    /// disk.
     pub(in crate::engine) fn new_released(
         range: KeyRange,
         window: IdempotencyWindow,
@@ -59,26 +62,27 @@ impl PartitionState {
         Self { pending_cleanup: Some(leftovers), ..Self::new(range, PartitionMetadata::default(), window) }
     }
 
-    /// Returns the cleanup that remains after a release, or `None` if the partition is ready to store data.
+    /// Returns what remains to be deleted after the partition moved to other nodes, or `None` if the
+    /// partition is ready to store data.
     pub(in crate::engine) fn pending_cleanup(&self) -> Option<&PendingCleanup> {
         self.pending_cleanup.as_ref()
     }
 
-    /// Returns whether `block` predates the partition's release. If so, adds the block to the pending
-    /// cleanup.
+    /// Returns whether the partition's entries in the log block `block` are obsolete, because the partition
+    /// moved to other nodes after they were written. If so, queues the block for cleanup.
     pub(in crate::engine) fn mark_block_if_obsolete(&mut self, block: u64) -> bool {
         let leftovers = self.pending_cleanup.as_mut().filter(|leftovers| block < leftovers.before_block);
         leftovers.map(|leftovers| leftovers.blocks.insert(block)).is_some()
     }
 
-    /// Records that the released partition's data is deleted from the disk, so that the partition can store
-    /// data again.
+    /// Marks the partition as ready to store data again. Call this once the data from before it moved to
+    /// other nodes is deleted from the disk.
     pub(in crate::engine) fn finish_cleanup(&mut self) {
         self.pending_cleanup = None;
     }
 
-    /// Returns whether the partition has any records or received writes, and is not being cleaned up after a
-    /// release.
+    /// Returns whether the partition has any records or has received any writes. Returns `false` while its
+    /// data is being deleted because it has moved to other nodes.
     pub(in crate::engine) fn has_data(&self) -> bool {
         let is_empty = self.digest.records == 0
             && self.vectors.highest_received().dots.is_empty()
@@ -86,8 +90,8 @@ impl PartitionState {
         self.pending_cleanup.is_none() && !is_empty
     }
 
-    /// Returns the highest sequence number that `local_origin`, this node's current run, has assigned in this
-    /// partition.
+    /// Returns the highest sequence number that this node has assigned to a write in this partition since
+    /// startup. `local_origin` must be this node's current origin.
     pub(in crate::engine) fn last_assigned_seq(&self, local_origin: &Origin) -> u64 {
         self.last_seq_at_release.max(self.vectors.contiguous().get(local_origin))
     }

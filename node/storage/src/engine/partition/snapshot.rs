@@ -23,14 +23,15 @@ pub(in crate::engine) struct DirtyRecord {
     pub(in crate::engine) key: Key,
     /// The encoded record, or `None` if the record was removed.
     pub(in crate::engine) state: Option<Bytes>,
-    /// How the record differs from its full copy in the store. It is `None` if the store has no large copy of
-    /// the record.
+    /// How the record differs from its full copy in the store. It is `None` if the store has no copy, or if
+    /// that copy is small enough to always be rewritten in full.
     pub(in crate::engine) delta_state: Option<DeltaState>,
 }
 
 impl PartitionState {
-    /// Starts a checkpoint and returns the data to write. Returns `None` if nothing has changed, a checkpoint
-    /// is already in progress, or the partition is being cleaned up after a release.
+    /// Starts a checkpoint of this partition, and returns the data to write. Returns `None` if nothing has
+    /// changed, a checkpoint is already in progress, or the partition has moved to other nodes and is being
+    /// deleted.
     pub(in crate::engine) fn start_checkpoint(
         &mut self,
         now: Duration,
@@ -73,8 +74,8 @@ impl PartitionState {
         Some(CheckpointSnapshot { records, metadata })
     }
 
-    /// Finishes a checkpoint that was written to the store, and unpins the records that have not changed
-    /// again. `deltas` lists the records that were written as deltas.
+    /// Finishes a checkpoint that was written to the store. Records that have not changed again can now be
+    /// evicted. `deltas` lists the records for which only the changed fields were written.
     pub(in crate::engine) fn finish_checkpoint(&mut self, deltas: Vec<(Key, FieldNames)>) {
         self.oldest_flushing_block = None;
         for (key, entries) in deltas {
@@ -94,8 +95,8 @@ impl PartitionState {
         }
     }
 
-    /// Clears the unlogged mark of each record that the synced checkpoint made durable. Records that have
-    /// changed again keep the mark.
+    /// Marks the records that were merged from peers as durable, now that the checkpoint is synced. A record
+    /// that has changed again must wait for the next checkpoint.
     pub(in crate::engine) fn on_checkpoint_synced(&mut self) {
         self.unlogged_keys.retain(|key| self.slots.get_mut(key).is_some_and(|slot| slot.is_dirty));
     }

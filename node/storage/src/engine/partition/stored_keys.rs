@@ -5,13 +5,13 @@
 
 use sojourn_model::session::Key;
 
-/// The size of a filter block in 64-bit words. All bits of a key are in one block, so a lookup accesses
-/// memory only once per layer.
+/// The size of a Bloom filter block in 64-bit words, which equals one cache line. All bits of a key are in
+/// the same block, so checking a key costs one memory access per filter layer.
 const WORDS_PER_BLOCK: usize = 8;
-/// The average number of keys per block at which a layer is full.
+/// The average number of keys per block at which a Bloom filter layer counts as full.
 const KEYS_PER_BLOCK: usize = 48;
 const BITS_SET_PER_KEY: u32 = 7;
-/// The factor by which each layer is larger than the previous one.
+/// The factor by which each new Bloom filter layer is larger than the previous one.
 const LAYER_GROWTH_FACTOR: usize = 4;
 
 /// A Bloom filter of a partition's stored keys. A removed key stays in the filter until the next rebuild.
@@ -35,8 +35,8 @@ struct BloomLayer {
 }
 
 impl StoredKeyFilter {
-    /// Creates the filter for a partition that has `records` records. Unless the partition is empty, the
-    /// filter rules out no keys before its first rebuild.
+    /// Creates the filter for a partition that has `record_count` records. If the partition is not empty,
+    /// `may_contain` returns true for every key until the first rebuild has finished.
     pub(super) fn new(records: u64) -> Self {
         Self { active: (records == 0).then(ScalableBloomFilter::default), rebuilding: None }
     }
@@ -51,7 +51,7 @@ impl StoredKeyFilter {
         self.active.iter_mut().chain(&mut self.rebuilding).for_each(|filter| filter.add(key));
     }
 
-    /// Starts rebuilding the filter, sized for about `records` keys.
+    /// Starts rebuilding the filter, sized for about `record_count` keys.
     pub(super) fn begin_rebuild(&mut self, records: u64) {
         let blocks = usize::try_from(records).unwrap_or_default() / KEYS_PER_BLOCK + 1;
         self.rebuilding =
@@ -65,7 +65,8 @@ impl StoredKeyFilter {
         }
     }
 
-    /// Replaces the active filter with the rebuilt one. All keys must have been scanned.
+    /// Switches lookups to the rebuilt filter. Call this only after all of the partition's keys have been
+    /// added to it.
     pub(super) fn finish_rebuild(&mut self) {
         self.active = self.rebuilding.take().or(self.active.take());
     }
@@ -109,8 +110,8 @@ impl BloomLayer {
         }
     }
 
-    /// Returns the block index for `key`, and the word index and mask of each of its bits. Apart from its
-    /// partition prefix, a key is already a keyed hash, so it is not hashed again.
+    /// Returns the index of the block for `key`, and the word index and mask of each of the key's bits in
+    /// that block. The positions come directly from the key, which is already a hash.
     fn bit_positions(&self, key: &Key) -> (usize, impl Iterator<Item = (usize, u64)> + use<>) {
         let hash = u128::from_be_bytes(key.0);
         let upper = (hash >> 64) as u32 as usize;

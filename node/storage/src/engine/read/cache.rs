@@ -12,8 +12,8 @@ const EVICTION_ATTEMPTS_MAX: usize = 4;
 
 impl Shared {
     /// Evicts a few records if the cache is over its limit, starting with the partition in `cell`. Every
-    /// request that caches a record does this small share of the work. If that is not enough, a checkpoint
-    /// does the rest.
+    /// request that caches a record calls this, which spreads the cost of eviction. If the cache stays well
+    /// over its limit, this requests a checkpoint, after which more records can be evicted.
     pub(in crate::engine) fn evict_a_few_records(&self, cell: &PartitionCell) {
         let mut cell = cell;
         for _ in 0..EVICTION_ATTEMPTS_MAX {

@@ -8,9 +8,9 @@ use crate::engine::Engine;
 use crate::engine::error::CausalTokenPending;
 
 impl Engine {
-    /// Waits until the record for `key` contains all of its writes that `wanted` covers. That happens when
-    /// the partition has received all of `wanted`, or when a state with those writes is merged into the
-    /// record.
+    /// Waits until the record for `key` is at least as new as the version vector `wanted`. That happens when
+    /// the partition has received all writes in `wanted`, or when a peer's state with those writes is merged
+    /// into the record.
     ///
     /// # Errors
     /// Returns [`CausalTokenPending`] if the writes do not arrive within `timeout`.

@@ -12,15 +12,16 @@ use crate::engine::Engine;
 use crate::engine::log::{Block, EntryRun, LogEntry, read_block};
 use crate::engine::shared::Shared;
 
-/// The maximum number of log blocks that are read for one page.
+/// The maximum number of log blocks that one `Engine::read_log` call reads.
 const BLOCKS_PER_PAGE_MAX: usize = 256;
 
-/// A range of one origin's entries in one partition, where `after < seq <= until`.
+/// A range of log entries that one origin (node incarnation) wrote in one partition. It includes the sequence
+/// numbers where `after_seq < seq <= last_seq`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogRange {
     /// The partition that the entries belong to.
     pub partition: Partition,
-    /// The origin that wrote the entries.
+    /// The node incarnation that wrote the entries.
     pub origin: Origin,
     /// The sequence number just before the range (exclusive).
     pub after: u64,
@@ -31,9 +32,11 @@ pub struct LogRange {
 /// One size-limited page of entries from the requested [`LogRange`]s.
 #[derive(Debug, Default)]
 pub struct LogPage {
-    /// The entries, in ascending order within each range. Only rejected or skipped entries leave gaps.
+    /// The entries, in ascending sequence order within each requested range. A sequence number is left out
+    /// only if its entry was invalid or no replica had it.
     pub entries: Vec<LogEntry>,
-    /// For each range that made progress, the sequence number up to which it has been read.
+    /// The last sequence number that was read from each requested range. Ranges from which nothing was read
+    /// are left out.
     pub read_up_to: BTreeMap<(Partition, Origin), u64>,
     /// The partitions in which a requested entry was applied to the records, but is no longer in the log.
     pub truncated: Vec<Partition>,
@@ -41,16 +44,18 @@ pub struct LogPage {
     pub is_full: bool,
 }
 
-/// The state of one [`Engine::read_log`] call.
+/// Collects the page of log entries that one [`Engine::read_log`] call returns.
 struct LogPageBuilder<'a> {
     shared: &'a Shared,
     page: LogPage,
     page_bytes: usize,
-    /// The next run of each unfinished range, grouped by the block that contains it.
+    /// The entries to read next for each unfinished range, grouped by the number of the log block that
+    /// contains them.
     pending_runs: BTreeMap<u64, RunsByOrigin>,
 }
 
-/// For each partition and origin, the next run of entries and the last sequence number that was requested.
+/// For each partition and origin, the consecutive entries to read next, and the last sequence number that was
+/// requested.
 type RunsByOrigin = BTreeMap<(Partition, Origin), (EntryRun, u64)>;
 
 impl Engine {
@@ -77,8 +82,8 @@ impl Engine {
 }
 
 impl LogPageBuilder<'_> {
-    /// Looks up the next run of a range in the log index, and queues it under its block. Reports the
-    /// partition as truncated if the log no longer has that run.
+    /// Looks up the first entries of a range in the log index, and queues them under their log block. Reports
+    /// the partition as truncated if the log no longer has them.
     fn queue_next_run(&mut self, LogRange { partition, origin, after, until }: LogRange) {
         let Some(cell) = self.shared.partition_cell(partition) else {
             return self.page.truncated.push(partition);
@@ -101,8 +106,8 @@ impl LogPageBuilder<'_> {
         }
     }
 
-    /// Copies the entries of `runs` from `block` into the page, and queues the next run of each unfinished
-    /// range.
+    /// Copies the entries that `runs` selects from `block` into the page. Then queues the following entries
+    /// of each range that is not finished.
     fn copy_runs_from_block(&mut self, block: Option<&Block>, mut runs: RunsByOrigin, bytes_max: usize) {
         for entry in block.into_iter().flat_map(Block::entries) {
             let range_key = (entry.key.partition(self.shared.config.partition_count), entry.origin);

@@ -9,8 +9,8 @@ use sojourn_model::session::Key;
 
 use crate::engine::Engine;
 
-/// The number of requests to prefetch together. Their partitions stay locked during the prefetch, so a larger
-/// batch would delay other threads.
+/// The number of requests whose records are loaded into the CPU cache together. Their partitions stay locked
+/// meanwhile, so a larger batch would delay other threads.
 pub const PREFETCH_BATCH_SIZE: usize = 8;
 
 const CACHE_LINE_BYTES: usize = 64;
@@ -19,8 +19,8 @@ const CACHE_LINE_BYTES: usize = 64;
 const PREFETCH_BYTES_MAX: usize = 1 << 10;
 
 impl Engine {
-    /// Prefetches the lock of the key's partition, which is the first step before [`Self::prefetch`]. This is
-    /// only a performance hint.
+    /// Loads the lock of the key's partition into the CPU cache. Call this before [`Self::prefetch_records`],
+    /// which takes that lock. This is only a performance hint.
     pub fn prefetch_partition(&self, key: &Key) {
         prefetch_index(
             &self.shared.partition_cells,
@@ -28,7 +28,7 @@ impl Engine {
         );
     }
 
-    /// Prefetches the cache slots and records for a batch of requests. Each item is a key and whether the
+    /// Loads the records for a batch of requests into the CPU cache. Each item is a key and whether the
     /// request will write it. This is only a performance hint: it never waits for a lock, and does not affect
     /// any result.
     pub fn prefetch(&self, requests: impl Iterator<Item = (Key, bool)>) {

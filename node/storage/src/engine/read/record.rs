@@ -9,13 +9,14 @@ use crate::engine::error::EngineError;
 use crate::engine::partition::{LoadedRecord, Lookup, PartitionState};
 use crate::engine::shared::Shared;
 
-/// A record's encoded state, with the version vector for its causal token.
+/// A record's encoded state, and the version vector from which a reader's causal token is built.
 #[derive(Debug, Clone)]
 pub struct Record {
     /// The encoded session. It may have expired or been revoked, so check it with a `SessionView`.
     pub state: Bytes,
-    /// The highest writes that a reader of this record may have seen, from which a causal token is built.
-    /// This covers the partition's writes, and any writes that the record received ahead of the log.
+    /// A version vector that covers every write that a reader of this record may have seen. The reader's
+    /// causal token is built from it. It includes writes that reached the record in a peer's full state
+    /// before their log entries arrived.
     pub vector: VersionVector,
 }
 
@@ -50,7 +51,9 @@ impl Engine {
         }
     }
 
-    /// Returns a record's encoded state like [`Self::try_read`], but without computing a version vector.
+    /// Returns a record's encoded state without waiting for the disk, and without the version vector that
+    /// [`Self::try_read`] computes. Returns `Some(None)` if the record does not exist, and `None` if the
+    /// caller must use `read` instead.
     pub fn try_read_state(&self, key: Key) -> Option<Option<Bytes>> {
         let (_, cell) = self.shared.cell_for_key(&key).ok()?;
         match self.shared.with_partition(cell, |state| state.look_up(&key, None)) {
@@ -92,7 +95,8 @@ impl Engine {
 }
 
 impl Shared {
-    /// Returns the highest writes that a reader of the record may have seen, for use in a causal token.
+    /// Returns a version vector that covers every write that a reader of the record at `key` may have seen,
+    /// for use in a causal token.
     pub(in crate::engine) fn writes_visible_in_record(
         &self,
         partition: &mut PartitionState,

@@ -14,7 +14,7 @@ use crate::engine::shared::{Shared, unknown_partition_error};
 use crate::store::keys::{RecordKey, StoreKey};
 use crate::store::{StoreError, Tree};
 
-/// Keys and their encoded states, in key order.
+/// A page of record keys and their encoded states, in key order.
 type RecordPage = Vec<(Key, Bytes)>;
 
 /// One page of records as read from the store, before the cached records are merged in.

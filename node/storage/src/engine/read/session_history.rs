@@ -6,7 +6,8 @@ use crate::engine::Engine;
 use crate::engine::log::{EntryView, LogEntry};
 use crate::engine::shared::Shared;
 
-/// The maximum number of log bytes to search, starting from the newest block.
+/// The maximum amount of the log to search for one session's entries, in bytes. The search starts at the
+/// newest block.
 const SEARCH_BYTES_MAX: usize = 16 << 20;
 
 impl Engine {
@@ -24,8 +25,8 @@ impl Engine {
 }
 
 impl Shared {
-    /// Returns the numbers of the newest log blocks that contain entries of `partition`, up to the search
-    /// limit.
+    /// Returns the numbers of the newest log blocks that contain entries of `partition`. The blocks total
+    /// about `LOG_SEARCH_BYTES_MAX` at most.
     fn newest_blocks_for_partition(&self, partition: Partition) -> Vec<u64> {
         let blocks_max = SEARCH_BYTES_MAX / self.config.block_bytes_max;
         let Some(cell) = self.partition_cell(partition) else { return Vec::new() };

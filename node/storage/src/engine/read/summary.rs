@@ -6,9 +6,9 @@ use crate::engine::Engine;
 use crate::engine::digest::PartitionDigest;
 
 impl Engine {
-    /// Returns the version vector that this node advertises to peers for a partition. For each origin, it has
-    /// the sequence number up to which all entries were received. It stops before a recently rejected entry,
-    /// so that a peer resends that entry.
+    /// Returns the version vector that this node advertises to peers for a partition. For each origin (node
+    /// incarnation), it has the sequence number up to which all entries were received. It stops before an
+    /// entry that was recently rejected as invalid, so that a peer resends that entry.
     #[must_use]
     pub fn vector(&self, partition: Partition) -> VersionVector {
         self.shared.partition_cell(partition).map_or_else(VersionVector::new, |cell| {
@@ -16,15 +16,17 @@ impl Engine {
         })
     }
 
-    /// Returns how many of the entries in `wanted` are not covered by [`Self::vector`].
+    /// Returns how many of the log entries in `wanted` this node is missing, according to the version vector
+    /// that it advertises for `partition`.
     #[must_use]
     pub fn count_missing(&self, partition: Partition, wanted: &VersionVector) -> u64 {
         let Some(cell) = self.shared.partition_cell(partition) else { return 0 };
         cell.state.lock().vectors.missing_count(wanted, || self.shared.env.clock.wall_ms())
     }
 
-    /// Returns the partition's contiguous version vector, and the retired origins that it omits. Unlike the
-    /// advertised vector, it counts all rejected and skipped entries as received.
+    /// Returns the version vector of the entries that a partition has received without gaps. Invalid entries
+    /// and entries that no replica had count as received. Also returns the retired origins, which are past
+    /// node incarnations that the vector no longer lists.
     #[must_use]
     pub fn contiguous_vector(&self, partition: Partition) -> (VersionVector, RetiredOrigins) {
         self.shared.partition_cell(partition).map_or_else(Default::default, |cell| {
@@ -44,8 +46,8 @@ impl Engine {
             .map_or_else(VersionVector::new, |cell| cell.state.lock().vectors.highest_received())
     }
 
-    /// Returns the highest writes that any record of a partition may contain. This includes writes whose log
-    /// entries have not arrived yet.
+    /// Returns a version vector that covers every write that any record of a partition may contain. That
+    /// includes writes whose log entries have not arrived yet.
     #[must_use]
     pub fn writes_visible_in_partition(&self, partition: Partition) -> VersionVector {
         let now = self.shared.env.clock.monotonic();

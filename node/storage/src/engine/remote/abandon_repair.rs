@@ -8,11 +8,12 @@ use crate::engine::error::EngineError;
 use crate::engine::partition::{Lookup, PartitionState};
 
 impl Engine {
-    /// Handles a peer's report that it has no record for `key`, although it has received all writes in
-    /// `vector`. Returns whether the repair of that record was abandoned.
+    /// Stops trying to repair a record that was lost on disk, if a peer's report proves that the record was
+    /// deleted. The peer has no record for `key`, although it has received all writes in `vector`. Returns
+    /// whether the repair was abandoned.
     ///
-    /// The repair is abandoned if `vector` covers every write that was lost with the local copy. The peer
-    /// must then have deleted the record, and replicas delete only sessions that have ended.
+    /// The report is proof if `vector` covers every write that was lost with the local copy. The peer must
+    /// then have had the record and deleted it, and replicas delete only sessions that are no longer valid.
     ///
     /// # Errors
     /// Returns [`EngineError::Store`] if the disk fails.

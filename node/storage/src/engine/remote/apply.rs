@@ -20,7 +20,7 @@ use crate::engine::partition::vectors::AddOutcome;
 use crate::engine::partition::{LoadedRecord, PartitionState};
 use crate::engine::shared::{PartitionCell, Shared};
 
-/// A remote entry that failed validation. It changed no record, and must not be forwarded.
+/// A log entry from a peer that failed validation. It changed no record, and must not be forwarded.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RejectedEntry {
     /// The partition that the entry belongs to.
@@ -34,14 +34,16 @@ pub struct RejectedEntry {
 /// The result of applying a batch of remote entries.
 #[derive(Debug, Default)]
 pub struct AppliedEntries {
-    /// The entries that this replica now has, both new ones and duplicates. The caller should confirm them.
+    /// The IDs of the entries that this replica now has, both new ones and duplicates. The caller should
+    /// confirm them to the sender.
     pub present: Vec<(Partition, Dot)>,
-    /// The newly applied entries, in input order. The caller should forward them.
+    /// The newly applied entries, in input order. The caller should forward them to any replicas that it
+    /// relays for.
     pub new: Vec<Arc<LogEntry>>,
     /// The entries that were rejected as malformed or invalid.
     pub refused: Vec<RejectedEntry>,
     /// The number of entries that were deferred because their timestamps are too far in the future. The
-    /// engine applies them once they are due, and they must not be confirmed before then.
+    /// engine applies them once its clock has caught up, and the caller must not confirm them before then.
     pub held: usize,
     /// The number of entries that were dropped, for example because a buffer was full. Gossip delivers them
     /// again.
@@ -57,14 +59,15 @@ enum EntryOutcome {
     },
     Dropped,
     Rejected(String),
-    /// The record must be read from the store first.
+    /// The entry's record is not cached, and must be read from the store before the next attempt.
     CacheMiss {
         evictions: u64,
     },
 }
 
 impl Engine {
-    /// Merges log entries from other replicas. Entries may be out of order, duplicated or have gaps.
+    /// Applies log entries from other replicas to the local records. The entries may be out of order,
+    /// duplicated or have gaps.
     ///
     /// # Errors
     /// Returns [`EngineError::NotReady`] or [`EngineError::Store`] if the disk fails. The entries before the
@@ -220,7 +223,8 @@ impl Shared {
         Ok(EntryOutcome::New(Arc::new(entry.clone())))
     }
 
-    /// Decodes and validates an entry's fragment.
+    /// Decodes and validates the change that a log entry carries (its fragment). Returns the reason as the
+    /// error if it is invalid.
     fn decode_and_validate_fragment(
         &self,
         partition: &PartitionState,
@@ -245,7 +249,8 @@ impl Shared {
         EntryOutcome::Rejected(reason)
     }
 
-    /// Returns this node's origin and its last sequence number in the partition, for detecting forged writes.
+    /// Returns this node's origin and the last sequence number that it assigned in the partition. A
+    /// replicated write that claims this origin with a higher number is forged.
     pub(super) fn local_writes(&self, partition: &PartitionState) -> LocalWrites {
         let origin = self.origin();
         LocalWrites { origin, last_seq: partition.last_assigned_seq(&origin) }

@@ -7,8 +7,8 @@ use sojourn_model::session::Origin;
 use crate::engine::Engine;
 use crate::engine::log::LogEntry;
 
-/// A size-limited queue of deferred entries, ordered by due time. An entry that does not fit is dropped, and
-/// gossip delivers it again.
+/// A size-limited queue of replicated writes whose timestamps are too far in the future, ordered by the time
+/// at which they can be applied. A write that does not fit is dropped, and gossip delivers it again.
 #[derive(Debug, Default)]
 pub(in crate::engine) struct DeferredWrites {
     by_due_ms: BTreeMap<u64, Vec<LogEntry>>,
@@ -16,7 +16,8 @@ pub(in crate::engine) struct DeferredWrites {
 }
 
 impl Engine {
-    /// Returns the origins that have entries deferred because of a future timestamp.
+    /// Returns the origins (node incarnations) whose writes this node is holding back because their
+    /// timestamps are too far in the future.
     #[must_use]
     pub fn deferred_origins(&self) -> BTreeSet<Origin> {
         self.shared.deferred_writes.lock().by_due_ms.values().flatten().map(|entry| entry.origin).collect()
@@ -24,7 +25,8 @@ impl Engine {
 }
 
 impl DeferredWrites {
-    /// Adds an entry unless it is already queued. Returns `false` if the entry would exceed `bytes_max`.
+    /// Queues an entry to be applied at `due_ms`, unless it is already queued. Returns `false` if the entry
+    /// would make the queue larger than `bytes_max`.
     pub(super) fn add(&mut self, due_ms: u64, entry: LogEntry, bytes_max: usize) -> bool {
         let queued = self.by_due_ms.entry(due_ms).or_default();
         if queued.contains(&entry) {
@@ -38,7 +40,7 @@ impl DeferredWrites {
         true
     }
 
-    /// Removes and returns the entries that are due at or before `now_ms`.
+    /// Removes and returns the entries that can be applied at the wall clock time `now_ms`.
     pub(in crate::engine) fn take_due(&mut self, now_ms: u64) -> Vec<LogEntry> {
         let later = self.by_due_ms.split_off(&now_ms.saturating_add(1));
         let due = std::mem::replace(&mut self.by_due_ms, later);

@@ -4,12 +4,13 @@ use sojourn_model::session::{Origin, Partition};
 
 use crate::engine::Engine;
 
-/// A range of one origin's entries that a partition is missing, although it has received a later entry.
+/// A range of log entries that a partition is missing, although it has received a later entry from the same
+/// origin (node incarnation).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Gap {
     /// The partition that is missing the entries.
     pub partition: Partition,
-    /// The origin of the missing entries.
+    /// The node incarnation that wrote the missing entries.
     pub origin: Origin,
     /// The first missing sequence number.
     pub first: u64,
@@ -18,7 +19,7 @@ pub struct Gap {
 }
 
 impl Engine {
-    /// Returns the first gap of each origin in each partition.
+    /// Returns the first range of missing log entries for each partition and origin (node incarnation).
     #[must_use]
     pub fn gaps(&self) -> Vec<Gap> {
         let mut gaps = Vec::new();
@@ -30,8 +31,9 @@ impl Engine {
         gaps
     }
 
-    /// Returns whether this node has any entry in a peer's gap. Also returns `true` if the gap's origin is
-    /// retired here.
+    /// Returns whether this node has any of the log entries that a peer reports as missing in `gap`. Also
+    /// returns `true` if this node has retired the gap's origin, which means that every replica should have
+    /// all of its writes.
     #[must_use]
     pub fn has_entry_in_gap(&self, gap: Gap) -> bool {
         self.shared.partition_cell(gap.partition).is_some_and(|cell| {
@@ -41,8 +43,8 @@ impl Engine {
         })
     }
 
-    /// Returns whether a partition's version vector covers entries that were rejected or skipped, and are
-    /// therefore missing.
+    /// Returns whether a partition's version vector counts entries as received that were never applied,
+    /// because they were invalid or no replica had them.
     #[must_use]
     pub fn has_rejected_or_skipped(&self, partition: Partition) -> bool {
         self.shared
@@ -50,8 +52,8 @@ impl Engine {
             .is_some_and(|cell| cell.state.lock().vectors.has_rejected_or_skipped())
     }
 
-    /// Skips a gap, so that the version vector can advance past it. Call this only if no other node has any
-    /// of the gap's entries. An entry that still arrives later is applied.
+    /// Advances the version vector past a range of missing log entries. Call this only if no other node has
+    /// any of those entries. An entry that still arrives later is applied.
     pub fn skip_gap(&self, gap: Gap) {
         let Some(cell) = self.shared.partition_cell(gap.partition) else { return };
         let Gap { partition, origin, first, last } = gap;

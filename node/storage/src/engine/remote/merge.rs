@@ -17,17 +17,17 @@ pub(in crate::engine) struct RecordChange {
     pub(in crate::engine) new_state: Bytes,
     pub(in crate::engine) is_partial: bool,
     pub(in crate::engine) change_scope: ChangeScope,
-    /// Whether the merge ends a live session, and so drops its content.
+    /// Whether the merge revokes or expires a session that still had its content, and so drops that content.
     pub(in crate::engine) ends_session: bool,
 }
 
-/// The result of merging a state or fragment into a record.
+/// The result of merging a peer's full state, or a single replicated write, into a record.
 pub(in crate::engine) enum MergeOutcome {
     Changed(RecordChange),
     Unchanged,
     /// No record exists and the session's retention period has ended, so no record is created.
     PastRetention,
-    /// The record must be read from the store first.
+    /// The record is not cached, and must be read from the store before it can be merged.
     CacheMiss {
         evictions: u64,
     },
@@ -61,8 +61,8 @@ impl Shared {
         }
     }
 
-    /// Merges `other` into an encoded state. Any error is caused by `other`, because the existing state was
-    /// validated when it was read from the store.
+    /// Computes the result of merging `other` into the encoded record `existing`. Any error is caused by
+    /// `other`, because `existing` was validated when it was read from the store.
     pub(in crate::engine) fn merge_encoded(
         &self,
         existing: Option<Bytes>,
@@ -103,8 +103,9 @@ impl Shared {
         }))
     }
 
-    /// Merges `other` into a record, using an excerpt if possible. Returns the merged session (possibly an
-    /// excerpt), the new record, and whether the session was live before the merge.
+    /// Merges `other` into a record, and decodes only the affected fields if possible. Returns the merged
+    /// session (which may have only those fields), the new encoded record, and whether the session still had
+    /// its content before the merge.
     fn merge_same_generation(
         &self,
         record: &Bytes,
@@ -120,8 +121,8 @@ impl Shared {
         self.merge_via_full_decode(record, other)
     }
 
-    /// Merges `other` by decoding only the fields that it changes. Returns `None` if the merge needs the
-    /// whole session.
+    /// Merges `other` into a record by decoding only the fields that `other` changes. Returns `None` if the
+    /// merge needs the whole session.
     fn merge_via_excerpt(
         &self,
         record: &Bytes,
@@ -147,8 +148,9 @@ impl Shared {
         Ok((session, state, was_live))
     }
 
-    /// Builds a patch that merges `fragment` into the cached record. Returns `None` if the record is not
-    /// cached, the fragment needs a full merge, or the result would exceed the size limit.
+    /// Builds a byte-level patch that merges the replicated write `fragment` into the cached record without
+    /// decoding it. Returns `None` if the record is not cached, the write cannot be expressed as a patch, or
+    /// the result would exceed the size limit.
     pub(in crate::engine) fn build_merge_patch(
         &self,
         partition: &mut PartitionState,
@@ -177,8 +179,8 @@ impl Shared {
         assert!(is_same, "patching differs from merging into the whole session");
     }
 
-    /// Replaces a record with its merged state. Caches the old state if the session ends, and requests the
-    /// full state if the record is partial.
+    /// Replaces a record with its merged state. If the merge drops the session's content, caches the old
+    /// state for the change feed. If the record still lacks writes, requests its full state from peers.
     pub(super) fn apply_change(&self, partition: &mut PartitionState, key: Key, change: RecordChange) {
         let RecordChange { old_state, new_state, is_partial, change_scope, ends_session } = change;
         partition.replace_record(key, old_state.as_ref(), Some(new_state), is_partial, change_scope);

@@ -13,30 +13,30 @@ use crate::engine::error::EngineError;
 use crate::engine::partition::PartitionState;
 use crate::engine::shared::{PartitionCell, Shared, unknown_partition_error};
 
-/// Describes which writes are contained in the full states that a peer sent.
+/// Describes which writes are contained in the full records (states) that a peer sent.
 ///
-/// `whole` is a lower bound: the states are guaranteed to contain those writes. `seen` is an upper bound: the
-/// states contain no write beyond it.
+/// In the variants, `whole` is a lower bound: the states are guaranteed to contain those writes. `seen` is an
+/// upper bound: the states contain no write beyond it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum WriteCoverage {
     /// The states are not guaranteed to contain any particular write.
     Unknown {
-        /// The highest writes that the states may contain.
+        /// The upper bound: the states contain no write that this version vector does not cover.
         seen: VersionVector,
     },
-    /// Each state contains all writes to its own record that `whole` covers.
+    /// Each state is guaranteed to contain every write to its record that the version vector `whole` covers.
     EachRecord {
-        /// The writes that each state is guaranteed to contain, if they apply to its record.
+        /// The lower bound: each state contains every write to its record that this version vector covers.
         whole: VersionVector,
-        /// The highest writes that each state may contain.
+        /// The upper bound: no state contains a write that this version vector does not cover.
         seen: VersionVector,
     },
-    /// The states complete a transfer. Together, all states of that transfer contain every write to the
-    /// partition that `whole` covers.
+    /// The states are the last batch of a transfer, which copies a partition's records from a peer. Together,
+    /// all batches contain every write to the partition that the version vector `whole` covers.
     Partition {
-        /// The writes that the transfer is guaranteed to contain.
+        /// The lower bound: the copied records contain every write that this version vector covers.
         whole: VersionVector,
-        /// The highest writes that the transfer may contain.
+        /// The upper bound: the copied records contain no write that this version vector does not cover.
         seen: VersionVector,
     },
 }
@@ -59,12 +59,12 @@ enum StateOutcome {
 }
 
 impl Engine {
-    /// Merges full states from a peer into one partition, for a transfer, a repair or a fetch of partial
-    /// records.
+    /// Merges full records (states) from a peer into one partition. This is used to copy a partition, to
+    /// repair a replica, and to fetch records of which this node has only some writes.
     ///
     /// A record that was lost on disk is restored only from a state that is guaranteed to contain all the
-    /// lost writes. An empty state means that the sender has no complete copy of the record. That record is
-    /// marked as partial here too, and is fetched from other peers.
+    /// lost writes. An empty state means that the sender has no complete copy of the record. If `covered` is
+    /// `WholePartition`, that record is then marked as incomplete here too, and is fetched from other peers.
     ///
     /// # Errors
     /// Returns [`StepError::InvalidArgument`](crate::engine::StepError::InvalidArgument) if a state is
@@ -140,7 +140,8 @@ impl Engine {
 }
 
 impl Shared {
-    /// Marks a record as partial because the transfer's sender has no complete copy of it.
+    /// Queues a record to be fetched from other peers, because the peer that is copying the partition has no
+    /// complete copy of it. Does nothing unless `covered` is `WholePartition`.
     fn mark_missing(&self, cell: &PartitionCell, key: Key, covered: &WriteCoverage) {
         let WriteCoverage::Partition { whole, .. } = covered else { return };
         self.with_partition(cell, |partition| partition.mark_missing(key, whole));

@@ -60,8 +60,8 @@ impl Shared {
         self.request_checkpoints_until(|| self.is_within_dirty_limit()).await
     }
 
-    /// Requests checkpoints from the checkpoint worker until `is_done` returns `true`. A request must not
-    /// write a checkpoint itself, because its future may be dropped partway through.
+    /// Asks the checkpoint worker for checkpoints until `is_done` returns `true`. A client request must not
+    /// run a checkpoint itself, because the request may be canceled while the checkpoint is half done.
     pub(super) async fn request_checkpoints_until(
         &self,
         is_done: impl Fn() -> bool,

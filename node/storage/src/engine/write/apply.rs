@@ -16,7 +16,7 @@ use crate::engine::partition::deltas::ChangeScope;
 use crate::engine::partition::idempotency::WriteOutcome;
 use crate::engine::shared::Shared;
 
-/// A write that has been assigned its dot and timestamp, but is not logged yet.
+/// A write that has been assigned its unique ID and timestamp, but is not logged yet.
 struct PendingWrite<'w> {
     key: Key,
     options: &'w ExecuteOptions,
@@ -77,8 +77,8 @@ impl Shared {
         }
     }
 
-    /// Logs and applies the result of the overwrite fast path. If `verify_excerpts` is set, also runs
-    /// `command` on the fully decoded session and compares the results.
+    /// Logs and applies an update that only overwrites attributes, by patching the record's bytes. If
+    /// `verify_excerpts` is set, also runs `command` on the fully decoded session and compares the results.
     fn apply_overwrite(
         &self,
         partition: &mut PartitionState,
@@ -135,8 +135,8 @@ impl Shared {
 
     /// Appends a write to the log, and returns the number of its block.
     ///
-    /// This is the last fallible step of a commit, and a failure appends nothing. So memory and the log
-    /// always change together.
+    /// This is the last step of a commit that can fail, and a failure appends nothing. The record in memory
+    /// therefore changes if and only if the write is logged.
     fn append_write_to_log(
         &self,
         partition: &mut PartitionState,

@@ -12,10 +12,10 @@ use crate::engine::partition::{LoadedRecord, Lookup, PartitionState};
 use crate::engine::shared::Shared;
 
 pub(super) enum CommitAttempt {
-    /// The command was executed. The second field is the log block of its write, or `None` if nothing was
-    /// logged.
+    /// The command was executed. The second field is the number of the log block that contains the write, or
+    /// `None` if nothing was logged.
     Done(Committed, Option<u64>),
-    /// The record must be read from the store first.
+    /// The record is not cached, and must be read from the store before the next attempt.
     CacheMiss { evictions: u64 },
 }
 

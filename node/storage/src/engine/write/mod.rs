@@ -40,17 +40,17 @@ pub enum Durability {
 pub struct ExecuteOptions {
     /// Whether the response waits until the write is synced to disk.
     pub durability: Durability,
-    /// A client-chosen key that makes retries apply only once. It is remembered for the idempotency window,
-    /// or until this node restarts.
+    /// A client-chosen key that makes retries apply only once. It is remembered for up to
+    /// `idempotency_window_ms`, and is forgotten when this node restarts.
     pub idempotency_key: Option<Bytes>,
-    /// Whether other replicas must confirm the write to this node.
+    /// Whether the other replicas must send this node a confirmation once they have synced the write.
     pub ack: bool,
-    /// The hash of the secret part of the session ID that the client presented. The other part of the ID
-    /// locates the record.
+    /// The hash of the secret in the session ID that the client presented. A session ID has one part that
+    /// locates the record, and a secret part that proves access to it.
     pub shown: SecretHash,
     /// Session limits that override the configured ones.
     pub limits: Option<Arc<SessionLimits>>,
-    /// The trace that the write belongs to.
+    /// The distributed tracing context of the request that makes the write.
     pub trace: Option<TraceParent>,
     /// Whether the session ID was randomly generated for this command. No record can exist for such an ID, so
     /// a create skips the disk lookup.
@@ -66,13 +66,15 @@ pub struct Committed {
     pub dot: Option<Dot>,
     /// The session's encoded state after the command.
     pub state: Bytes,
-    /// The highest writes that a reader of this record may have seen, from which a causal token is built.
+    /// A version vector that covers every write that the client may have seen in this record. The client's
+    /// causal token is built from it.
     pub vector: VersionVector,
 }
 
 impl Committed {
-    /// Returns the version vector that a replica must reach to have applied this command, for use in a
-    /// receipt. If the command changed nothing, the vector covers the earlier write that had the same effect.
+    /// Returns the version vector that a replica must reach to have applied this command. A logout receipt
+    /// uses it to check which regions have the write. If the command changed nothing, the vector covers the
+    /// earlier write that had the same effect.
     #[must_use]
     pub fn receipt_vector(&self) -> VersionVector {
         let revocation_dot = match &self.reply {
@@ -126,8 +128,9 @@ impl Engine {
         Ok(committed)
     }
 
-    /// Executes a command as a buffered write, if that needs no waiting. Returns the result and the write's
-    /// log block, if it was logged, for [`Self::wait_for_block_sync`].
+    /// Executes a command only if it can finish immediately, and does not wait for a disk sync. Returns the
+    /// result and, if a write was logged, the number of its log block. Pass that number to
+    /// [`Self::wait_for_block_sync`] to wait for the sync.
     ///
     /// Returns `None` if the command would have to wait or was rejected. Nothing has changed in that case,
     /// and the caller should use [`Self::execute`].
@@ -172,7 +175,7 @@ impl Engine {
     }
 
     /// Returns whether this node has already executed a request with this idempotency key. Only requests
-    /// since startup and within the idempotency window count.
+    /// since startup and within the last `idempotency_window_ms` count.
     #[must_use]
     pub fn is_duplicate_request(&self, key: &Key, idempotency_key: &[u8]) -> bool {
         let Ok((_, cell)) = self.shared.cell_for_key(key) else { return false };
@@ -184,8 +187,9 @@ impl Engine {
             .is_some()
     }
 
-    /// Waits until a record's current state has the requested durability. A command that changed nothing,
-    /// because some node already made the same change, is acknowledged only after this.
+    /// Waits until a record's current state has the requested durability. A command that changed nothing
+    /// needs this before it is acknowledged, because an earlier write that made the same change may not be
+    /// durable yet.
     async fn ensure_durable(
         &self,
         cell: &PartitionCell,
@@ -205,8 +209,8 @@ impl Engine {
 }
 
 impl Shared {
-    /// Updates the namespace usage if the command created or revoked a session, and then calls
-    /// `after_command`.
+    /// Updates the namespace usage if the command created or revoked a session. Then wakes the partition's
+    /// waiters, and evicts records if the cache is over its limit.
     fn after_commit(
         &self,
         partition: Partition,
@@ -244,7 +248,7 @@ impl Shared {
 }
 
 /// Returns whether a record is already known to have the requested durability, so that
-/// [`Engine::ensure_durable`] can be skipped.
+/// [`Engine::wait_until_record_durable`] can be skipped.
 fn is_durable(partition: &PartitionState, key: &Key, durability: Durability) -> bool {
     durability == Durability::Buffered && !partition.is_unlogged(key)
 }

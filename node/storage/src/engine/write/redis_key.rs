@@ -9,7 +9,7 @@ use crate::engine::Engine;
 use crate::engine::error::EngineError;
 use crate::engine::partition::{Lookup, PartitionState};
 
-/// A write's dot and the log block that contains it.
+/// A write's unique ID, and the log block that contains the write.
 #[derive(Clone, Copy, Debug)]
 pub struct LoggedWrite {
     /// The write's unique ID.
@@ -19,8 +19,9 @@ pub struct LoggedWrite {
 }
 
 impl Engine {
-    /// Applies a [`Command::Key`] without waiting. Returns `None`, with nothing changed, if
-    /// [`Self::prepare_write`] must run first.
+    /// Applies a Redis write ([`Command::Key`]) if that needs no waiting. Returns `None`, with nothing
+    /// changed, if the record is not cached or backpressure applies. The caller should then call
+    /// [`Self::prepare_redis_write`] and try again.
     pub fn try_write_key(
         &self,
         key: Key,
@@ -64,8 +65,8 @@ impl Engine {
         Ok(Some(logged))
     }
 
-    /// Waits for any backpressure from the disk and the region's replicas to clear, and loads the record into
-    /// the cache.
+    /// Prepares for another attempt at a Redis write. Waits while the disk or a replica in this region is too
+    /// far behind, and then loads the record into the cache.
     pub async fn prepare_write(&self, key: Key, command: &Command) -> Result<(), EngineError> {
         self.shared.wait_while_throttled(self.partition(&key), command).await;
         self.shared.wait_for_write_capacity().await?;
@@ -77,8 +78,9 @@ impl Engine {
         self.shared.log.wait_until_written(block).await.map_err(super::into_unsynced_error)
     }
 
-    /// Returns this node's latest write in the key's partition, with the newest log block. The write is in
-    /// that block or an earlier one.
+    /// Returns the ID of this node's latest write in the key's partition, together with the number of the
+    /// newest log block. The write is in that block or an earlier one. Returns `None` if this node has not
+    /// written to the partition since startup.
     pub fn last_logged_write(&self, key: &Key) -> Option<LoggedWrite> {
         let origin = self.origin();
         let seq = self.shared.cell_for_key(key).ok()?.1.state.lock().last_assigned_seq(&origin);

@@ -11,8 +11,9 @@ use crate::engine::error::EngineError;
 use crate::engine::shared::Shared;
 
 impl Shared {
-    /// Runs a command on a record, which is `None` if it does not exist. Returns the step's output and the
-    /// new record, or the old record if nothing changed. The state in the output may be an excerpt.
+    /// Computes the effect of a command on a record, without storing it. `old_record` is `None` if the record
+    /// does not exist. Returns the command's output and the new encoded record, or the old record if nothing
+    /// changed. The session in the output may have only the fields that the command accessed.
     pub(super) fn run_step(
         &self,
         old_record: Option<&Bytes>,
@@ -36,8 +37,8 @@ impl Shared {
         excerpt_result.unwrap_or_else(|| self.run_step_on_whole_session(old_record, command, ctx))
     }
 
-    /// Returns the encoded record and fragment that a command produces on the fully decoded session, for
-    /// verifying a patch.
+    /// Runs a command on the fully decoded session, and returns the encoded record and the encoded change
+    /// (fragment). The caller compares them with the result of the fast path that patches the record's bytes.
     pub(super) fn expected_record_and_fragment(
         &self,
         old_record: &Bytes,

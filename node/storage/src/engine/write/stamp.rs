@@ -13,8 +13,8 @@ impl Engine {
         self.shared.replica_id.store(replica.0, Ordering::Release);
     }
 
-    /// Returns the origin of local writes, which is this node's replica ID and incarnation. The replica ID is
-    /// 0 until it is set.
+    /// Returns the identity under which this node accepts writes: its replica ID and its incarnation (restart
+    /// counter). The replica ID is 0 until it is set.
     #[must_use]
     pub fn origin(&self) -> Origin {
         self.shared.origin()
@@ -42,8 +42,9 @@ impl Shared {
         clock.tick(now_ms)
     }
 
-    /// Returns how far timestamps may be ahead of the wall clock, in milliseconds. A timestamp further ahead
-    /// came from a wrong clock. Returns `None` unless a majority of clocks agrees with this node's clock.
+    /// Returns how far a timestamp may be ahead of the wall clock, in milliseconds. A timestamp that is
+    /// further ahead came from a wrong clock. Returns `None` if this node cannot judge that, because a
+    /// majority of clocks does not agree with its own.
     pub(super) fn timestamp_lead_max_ms(&self) -> Option<u64> {
         // Allow twice the maximum offset: a peer's clock may be ahead by that offset, and the local clock may
         // be set back by as much.

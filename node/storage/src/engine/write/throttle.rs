@@ -14,14 +14,15 @@ use crate::engine::shared::Shared;
 
 #[derive(Default)]
 pub(in crate::engine) struct Throttle {
-    /// The end of the throttle on the monotonic clock, in microseconds, or 0 if writes are not throttled.
+    /// The monotonic clock time until which writes must wait, in microseconds, or 0 if writes are not
+    /// throttled.
     until_us: AtomicU64,
     released: Notify,
 }
 
 impl Engine {
     /// Makes local writes wait until the monotonic clock reaches `until`. Each call replaces the previous
-    /// deadline, and zero releases the waiting writes.
+    /// deadline, and `Duration::ZERO` lets the waiting writes proceed immediately.
     pub fn throttle(&self, until: Duration) {
         let throttle = &self.shared.throttle;
         throttle.until_us.store(u64::try_from(until.as_micros()).unwrap_or(u64::MAX), Ordering::Relaxed);

@@ -12,15 +12,18 @@ use zeroize::Zeroize;
 use super::{StoreError, aead_key};
 use crate::store::keys::WrappedKeys;
 
-/// The prefix of a wrapped key's associated data. Together with the key index, it binds the wrapped key to
-/// its purpose and position.
+/// The prefix of the associated data that is authenticated when a data key is encrypted with the disk key.
+/// The key's index follows it, so an encrypted key cannot be reused for another purpose or moved to another
+/// index.
 const KEY_WRAP_CONTEXT: &[u8] = b"sojourn wrapped start key v1";
 
-/// The current disk key, and the previous one during a key rotation.
+/// A node's disk key, which encrypts the keys that encrypt its stored values. During a key rotation, this
+/// also contains the previous disk key.
 pub struct DiskKeys {
-    /// The disk key that wraps all data keys from now on.
+    /// The current disk key. From now on, it encrypts all data keys, which in turn encrypt the stored values.
     pub current: [u8; 32],
-    /// The disk key that is being rotated out. It is used only to unwrap data keys.
+    /// The disk key that is being rotated out. It is used only to decrypt the stored data keys, so that the
+    /// current disk key can encrypt them again.
     pub previous: Option<[u8; 32]>,
 }
 
@@ -32,8 +35,9 @@ impl Drop for DiskKeys {
 }
 
 impl DiskKeys {
-    /// Unwraps the stored data keys, and overwrites the corresponding entries of `secrets`. `wrapped` is
-    /// empty until the store is first opened with a disk key.
+    /// Decrypts the stored data keys in `wrapped` with the current or the previous disk key, and writes each
+    /// one to the same index of `secrets`. `wrapped` is empty if the store has never been opened with a disk
+    /// key.
     pub(super) fn unwrap_all(
         &self,
         wrapped: &WrappedKeys,
@@ -52,7 +56,7 @@ impl DiskKeys {
         Ok(())
     }
 
-    /// Wraps all data keys with the current disk key, so that they can be stored.
+    /// Encrypts (wraps) the data keys in `secrets` with the current disk key, so that they can be stored.
     pub(super) fn wrap_all(&self, secrets: &[[u8; 32]], rng: &SharedRng) -> Result<WrappedKeys, StoreError> {
         let key = aead_key(&self.current)?;
         let wrap = |(key_index, secret): (usize, &[u8; 32])| {
@@ -74,7 +78,8 @@ impl DiskKeys {
     }
 }
 
-/// Decrypts one wrapped data key. Returns `None` if it was not wrapped with `key`.
+/// Decrypts one stored data key with the disk key `key`. Returns `None` if it was encrypted with a different
+/// key.
 fn unwrap_data_key(
     key: &[u8; 32],
     key_index: usize,

@@ -29,28 +29,33 @@ const CIPHERTEXT_FORMAT: u8 = 1;
 const HEADER_BYTES: usize = 1 + NONCE_LEN;
 const DATA_KEY_DERIVATION_CONTEXT: &str = "sojourn 2026-11 key of one start at rest v1";
 
-/// A store wrapper that encrypts all values except those in [`Tree::Meta`]. Keys are not encrypted.
+/// A store wrapper that encrypts all values except those in [`Tree::Meta`]. The keys under which values are
+/// stored are not encrypted.
 pub struct EncryptedStore {
     inner: Arc<dyn Store>,
-    /// The data key of every startup, in startup order. The last one encrypts new values.
+    /// The encryption keys for values, oldest first. A new key is created at every startup, and the last one
+    /// encrypts new values.
     data_keys: Vec<LessSafeKey>,
     current_key_index: u32,
     nonce_counter: AtomicU64,
 }
 
 impl EncryptedStore {
-    /// Wraps `inner`, and encrypts all later writes with a new data key that is derived from `key`.
+    /// Wraps `inner`, and encrypts all later writes with a new encryption key that is derived from `key` and
+    /// a random salt.
     ///
-    /// `key` must be secret and unique to this disk. Create it with [`Self::derive_key`].
+    /// `key` must be secret, and must be the same each time the store is opened.
     ///
     /// # Errors
-    /// Fails if the store is encrypted with a disk key, or if the disk fails.
+    /// Fails if the disk fails, or if the store needs a disk key (a per-node key that can be rotated). Use
+    /// `open_with_disk_keys` for such a store.
     pub fn open(inner: Arc<dyn Store>, key: &[u8; 32], rng: &SharedRng) -> Result<Self, StoreError> {
         Self::open_with(inner, key, None, rng)
     }
 
-    /// Opens the store like [`Self::open`], with an optional disk key. If there is a disk key, `key` is
-    /// needed only for values that were written before the disk key was first used.
+    /// Opens the store like [`Self::open`], but optionally protects it with a disk key, which is a per-node
+    /// key that can be rotated. With a disk key, `key` decrypts only the values that were written before the
+    /// disk key was first used.
     ///
     /// # Errors
     /// Fails if the store is encrypted with a different disk key, or if the disk fails.
@@ -94,7 +99,8 @@ impl EncryptedStore {
         Ok(Self { inner, data_keys, current_key_index: key_index, nonce_counter: AtomicU64::new(0) })
     }
 
-    /// Derives the key for [`Self::open`] from the cluster key and the store's ID.
+    /// Derives a key that is unique to one store from the cluster key and the store's ID. The result can be
+    /// passed to [`Self::open`].
     #[must_use]
     pub fn derive_key(cluster_key: &[u8; 32], store_id: &[u8; 16]) -> [u8; 32] {
         let mut hasher = blake3::Hasher::new_derive_key("sojourn 2026-11 key at rest v1");

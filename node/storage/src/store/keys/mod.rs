@@ -10,23 +10,26 @@
 //! | Raft | [`RaftKey`]: kind (1 byte), log index if any (8 bytes) | version, openraft type |
 //!
 //! Numbers are big-endian, so that their byte order matches their numeric order. Every value starts with a
-//! version byte ([`frame`], [`unframe`]), so a reader rejects an unknown version instead of misreading it.
+//! version byte ([`prepend_version_byte`], [`strip_version_byte`]), so a reader rejects an unknown version
+//! instead of misreading it.
 
 use sojourn_model::session::{Key, Partition, ReplicaId};
 
 use super::{Batch, Store, StoreError, Tree};
 
-/// The current data format, which is stored in [`FormatVersion`]. A release can open its own format and all
-/// earlier ones.
+/// The version of the on-disk data format that this release writes, which is stored in [`FormatVersion`]. A
+/// release can open its own format and all earlier ones.
 ///
-/// - Format 4 adds disk keys ([`WrappedKeys`]).
+/// - Format 4 adds per-node disk encryption keys ([`WrappedKeys`]).
 /// - Format 5 adds [`Tree::Deltas`], without which an earlier release would read stale versions of large
 ///   sessions. It also applies large batches in smaller chunks.
-/// - Format 6 adds generations to records, which an earlier release cannot decode.
-/// - Format 7 adds retired origins to the partition metadata, and zones to the membership.
+/// - Format 6 adds a generation number to records, which distinguishes a recreated Redis key from the deleted
+///   one. An earlier release cannot decode it.
+/// - Format 7 adds retired origins (past node incarnations that version vectors no longer list) to the
+///   partition metadata, and availability zones to the membership.
 pub const FORMAT_VERSION: u32 = 7;
 
-/// The version byte that [`frame`] puts at the start of a value.
+/// The format version that [`prepend_version_byte`] puts at the start of a stored value.
 pub const VALUE_VERSION: u8 = 1;
 
 /// A half-open range of encoded keys, for [`super::Store::scan`].
@@ -44,7 +47,8 @@ pub fn frame(payload: &[u8]) -> Vec<u8> {
     [&[VALUE_VERSION], payload].concat()
 }
 
-/// Checks and strips a value's version byte. `place` describes the value's location for error messages.
+/// Checks that a stored value starts with the expected version byte, and returns the rest. `place` describes
+/// where the value is stored, for error messages.
 pub fn unframe<'a>(place: &str, value: &'a [u8]) -> Result<&'a [u8], StoreError> {
     match value.split_first() {
         Some((&VALUE_VERSION, payload)) => Ok(payload),
@@ -67,7 +71,7 @@ pub trait StoreKey: Sized {
     fn decode(bytes: &[u8]) -> Result<Self, StoreError>;
 }
 
-/// The keys of [`Tree::Meta`]. Each key stores a value of the type with the same name.
+/// The keys of [`Tree::Meta`]. Each key stores one value, whose type implements `MetaValue`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum MetaKey {
@@ -75,9 +79,9 @@ pub enum MetaKey {
     FormatVersion = 1,
     /// The key of the store's random ID, [`StoreId`].
     StoreId = 2,
-    /// The key of the node's latest [`Incarnation`].
+    /// The key of the node's restart counter, [`Incarnation`].
     Incarnation = 3,
-    /// The key of the latest startup time, [`LatestStart`].
+    /// The key of the node's latest startup time, [`LatestStartupTime`].
     LatestStart = 4,
     /// The key of the [`ClusterId`] that this store belongs to.
     ClusterId = 5,
@@ -85,17 +89,19 @@ pub enum MetaKey {
     ReplicaId = 6,
     /// The key of the node's name, [`NodeName`].
     NodeName = 7,
-    /// The key of the salts for deriving data keys, [`SealSalts`].
+    /// The key of the random salts from which the encryption keys for stored values are derived,
+    /// [`DataKeySalts`].
     SealSalts = 8,
-    /// The key of the last reported node weight, [`ConfiguredWeight`].
+    /// The key of the node weight that this node last reported to the cluster, [`ConfiguredWeight`].
     ConfiguredWeight = 9,
-    /// The key of the cluster key's fingerprint, [`SealFingerprint`].
+    /// The key of the cluster key's fingerprint, [`ClusterKeyFingerprint`].
     SealFingerprint = 10,
-    /// The key of the saved peer addresses, [`Contacts`].
+    /// The key of the saved addresses of other nodes, [`SavedPeerAddresses`].
     Contacts = 11,
-    /// The key of the encrypted data keys, [`WrappedKeys`].
+    /// The key of the encryption keys for stored values, which are themselves encrypted with the disk key,
+    /// [`WrappedKeys`].
     WrappedKeys = 12,
-    /// The key of the disk rollback marker, [`RestoredSnapshot`].
+    /// The key of the marker that says that the disk was restored from an old snapshot, [`RestoredSnapshot`].
     RestoredSnapshot = 13,
 }
 
@@ -127,7 +133,7 @@ impl StoreKey for MetaKey {
     }
 }
 
-/// A key of [`Tree::Log`], which is a block number. Newer blocks have higher numbers.
+/// A key of [`Tree::Log`], which is the number of a block of log entries. Newer blocks have higher numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct BlockKey(pub u64);
 
@@ -168,7 +174,7 @@ impl StoreKey for BlockKey {
 pub struct RecordKey {
     /// The partition that the record belongs to.
     pub partition: Partition,
-    /// The record's session key.
+    /// The session key, a hash of the namespace and session ID that identifies the record.
     pub key: Key,
 }
 
@@ -235,11 +241,11 @@ impl StoreKey for PartitionKey {
 pub enum RaftKey {
     /// The key of the node's latest Raft vote.
     Vote,
-    /// The key of the last committed log ID.
+    /// The key under which the ID of the last committed Raft log entry is stored.
     Committed,
-    /// The key of the last purged log ID.
+    /// The key under which the ID of the last purged Raft log entry is stored.
     LastPurged,
-    /// The key of the state machine and its last applied log ID.
+    /// The key under which the Raft state machine is stored, with the ID of the last log entry applied to it.
     StateMachine,
     /// The key of the latest Raft snapshot.
     Snapshot,
@@ -326,7 +332,8 @@ pub struct FormatVersion(pub u32);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StoreId(pub [u8; 16]);
 
-/// The number that identifies the node's latest run. It increases by a random step at every startup.
+/// The node's restart counter, which identifies its latest startup. It increases by a random step at every
+/// startup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Incarnation(pub u32);
 
@@ -334,10 +341,11 @@ pub struct Incarnation(pub u32);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LatestStart(pub u64);
 
-/// A marker that tells the next run that the store was restored from an old disk snapshot.
+/// A marker that tells the next startup that the store was restored from an old disk snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RestoredSnapshot {
-    /// Whether the snapshot is older than the tombstone retention period, and therefore must not be used.
+    /// Whether the snapshot is older than the tombstone retention period. Such a snapshot must not be used,
+    /// because it could resurrect deleted keys.
     pub is_outdated: bool,
 }
 
@@ -349,11 +357,13 @@ pub struct ClusterId(pub String);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeName(pub String);
 
-/// The configured weight that the node last reported to the cluster.
+/// The `node.weight` setting that this node last reported to the cluster. The weight determines the node's
+/// share of its region's partitions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ConfiguredWeight(pub u32);
 
-/// One random salt per startup, in startup order. The store's data keys are derived from these salts.
+/// One random salt per startup, oldest first. The keys that encrypt the store's values are derived from these
+/// salts.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SealSalts(pub Vec<[u8; 16]>);
 
@@ -361,7 +371,8 @@ pub struct SealSalts(pub Vec<[u8; 16]>);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SealFingerprint(pub Vec<u8>);
 
-/// The data key of each startup, in startup order. Each key is encrypted (wrapped) with the disk key.
+/// The keys that encrypt the store's values, one per startup, oldest first. Each key is itself encrypted
+/// (wrapped) with the node's disk key.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct WrappedKeys(pub Vec<[u8; 60]>);
 

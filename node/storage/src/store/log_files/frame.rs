@@ -1,12 +1,12 @@
-//! The frame format of the log files.
+//! The frame format of the log files. A frame is one on-disk record, which writes or removes one log block.
 //!
-//! A frame's header consists of a magic number (4 bytes), kind (1), `sequence` (8), `synced_below` (8), block
-//! number (8), block length (4) and a 64-bit XXH3 checksum of those fields. The block and its own checksum
-//! follow. Numbers are big-endian.
+//! A frame's header consists of a magic number (4 bytes), kind (1), `sequence` (8), `first_unsynced_sequence`
+//! (8), block number (8), block length (4) and a 64-bit XXH3 checksum of those fields. The block and its own
+//! checksum follow. Numbers are big-endian.
 //!
-//! `sequence` numbers the frames in write order. `synced_below` is the first frame that was not yet known to
-//! be durable when this frame was written. It distinguishes corruption from a torn write, because every
-//! earlier frame was once complete on disk.
+//! `sequence` numbers the frames in write order. `first_unsynced_sequence` is the first frame that was not
+//! yet known to be durable when this frame was written. It distinguishes corruption from a torn write,
+//! because every earlier frame was once complete on disk.
 //!
 //! This module is pure: it uses no clock, randomness or I/O.
 
@@ -17,16 +17,16 @@ const CHECKSUM_BYTES: usize = 8;
 const HEADER_FIELDS_BYTES: usize = 4 + 1 + 8 + 8 + 8 + 4;
 const HEADER_BYTES: usize = HEADER_FIELDS_BYTES + CHECKSUM_BYTES;
 
-/// Whether a frame writes or removes a block.
+/// Whether a frame (one record in a log file) writes or removes a log block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum FrameKind {
     /// Writes a block, replacing any earlier block with the same number.
     Block = 1,
-    /// Removes a block.
+    /// Removes the log block whose number is in the frame's header.
     Removal = 2,
 }
 
-/// The header that precedes the block in a frame.
+/// The header of a frame, which is one record in a log file. The content of a log block follows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct FrameHeader {
     pub(super) kind: FrameKind,
@@ -35,7 +35,7 @@ pub(super) struct FrameHeader {
     pub(super) block_number: u64,
 }
 
-/// A frame that was found while scanning a log file.
+/// A frame (one on-disk record) that was found while scanning a log file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct ScannedFrame {
     pub(super) header: FrameHeader,
@@ -54,7 +54,8 @@ impl ScannedFrame {
     }
 }
 
-/// A frame that is ready to be written. It borrows its block to avoid a copy.
+/// A frame (one record in a log file) that is ready to be written. It borrows the log block's content to
+/// avoid a copy.
 pub(super) struct Frame<'b> {
     header: Vec<u8>,
     block: &'b [u8],
@@ -96,13 +97,13 @@ fn has_valid_checksum(block: &[u8]) -> bool {
     hashed.is_some_and(|(content, hash)| xxh3_64(content).to_be_bytes() == *hash)
 }
 
-/// Returns the length of a block plus its checksum, which is the input length for
-/// [`verify_and_strip_checksum`].
+/// Returns the number of bytes that a log block occupies together with its trailing checksum.
 pub(super) fn len_with_checksum(block_bytes: usize) -> usize {
     block_bytes + CHECKSUM_BYTES
 }
 
-/// Returns all frames in a file's contents. Corrupt data is skipped up to the next valid header.
+/// Returns all frames (on-disk records) in the contents of a log file. Corrupt data is skipped up to the next
+/// valid frame header.
 pub(super) fn scan_frames(file: &[u8]) -> Vec<ScannedFrame> {
     let mut found = Vec::new();
     let mut at = 0;

@@ -36,19 +36,22 @@ pub(super) struct LogFiles {
 
 #[derive(Default)]
 struct LogFilesState {
-    /// The log files, by the sequence number of their first frame.
+    /// The usage of each log file, by file number. A file's number is the sequence number of its first frame
+    /// (on-disk record).
     files: BTreeMap<u64, FileUsage>,
-    /// The location of each live block, by block number.
+    /// The location of the current version of each log block, by block number.
     blocks: BTreeMap<u64, BlockLocation>,
-    /// The file that receives new frames. It is `None` until this process first writes to the log.
+    /// The log file that is being appended to. It is `None` until this process first writes to the log.
     active_file: Option<Arc<File>>,
-    /// The sequence number of the next frame.
+    /// The sequence number for the next frame, which is one on-disk record that writes or removes a log
+    /// block.
     next_sequence: u64,
-    /// All frames with a lower sequence number are synced to disk.
+    /// The sequence number of the first frame (on-disk record) that is not yet synced. All earlier frames are
+    /// synced.
     synced_below: u64,
 }
 
-/// The size of a log file, and the number of live blocks in it.
+/// The size of a log file, and the number of blocks in it that are still needed.
 #[derive(Default)]
 struct FileUsage {
     bytes: u64,
@@ -65,7 +68,8 @@ struct BlockLocation {
 }
 
 impl LogFiles {
-    /// Reads a block and verifies its checksum. Returns `None` if no block has this number.
+    /// Reads the log block with the given number, and verifies its checksum. Returns `None` if there is no
+    /// such block.
     fn read_block(&self, number: u64) -> Result<Option<Vec<u8>>, StoreError> {
         loop {
             let Some(location) = self.state.lock().blocks.get(&number).copied() else { return Ok(None) };
@@ -104,8 +108,8 @@ impl LogFiles {
         state.blocks.keys().rev().copied().find(|number| u128::from(*number) < to)
     }
 
-    /// Appends one frame per change. Each change is a block number and the block's content, or `None` to
-    /// remove the block.
+    /// Appends `changes` to the active log file. Each change is a block number and the block's content, or
+    /// `None` to remove the block.
     fn append_changes<'c>(&self, changes: &'c [(u64, Option<Vec<u8>>)]) -> Result<(), StoreError> {
         let mut state = self.state.lock();
         let (number, file) = self.writable_file(&mut state)?;
@@ -130,7 +134,7 @@ impl LogFiles {
         self.delete_obsolete_files(&mut state)
     }
 
-    /// Syncs all frames that have been written so far to disk.
+    /// Syncs everything that has been written to the log files so far to disk.
     pub(super) fn sync(&self) -> Result<(), StoreError> {
         let (file, next) = {
             let state = self.state.lock();
@@ -154,7 +158,7 @@ impl LogFiles {
         self.state.lock().files.values().map(|size| size.bytes).sum()
     }
 
-    /// Returns the file that receives the next frame, and its number. Starts a new file if there is no active
+    /// Returns the number and handle of the log file to append to. Starts a new file if there is no active
     /// file or it is full.
     fn writable_file(&self, state: &mut LogFilesState) -> Result<(u64, Arc<File>), StoreError> {
         if let (Some((number, size)), Some(file)) = (state.files.last_key_value(), &state.active_file) {
@@ -197,8 +201,8 @@ impl LogFiles {
 }
 
 impl LogFilesState {
-    /// Sets a block's location, or removes the block if `location` is `None`. Updates the files' live block
-    /// counts.
+    /// Sets a block's location, or removes the block if `location` is `None`. Also updates how many blocks
+    /// are still needed in the affected files.
     fn set_block_location(&mut self, number: u64, location: Option<BlockLocation>) {
         if let Some(location) = location {
             self.files.entry(location.file_number).or_default().live_blocks += 1;

@@ -14,7 +14,7 @@ use super::{BlockLocation, FileUsage, LogFiles, LogFilesState};
 use crate::store::StoreError;
 use crate::store::files::{io_error, sync_directory};
 
-/// A scanned frame, paired with the number of the file that contains it.
+/// The number of a log file, and a frame (on-disk record) that was found in it.
 type FrameInFile = (u64, ScannedFrame);
 
 impl LogFiles {
@@ -63,7 +63,8 @@ impl LogFiles {
         Ok(log)
     }
 
-    /// Truncates the log at `frames[first_torn]`, so that a later startup cannot mistake the discarded frames
+    /// Truncates the log files just before `frames[first_torn]`, the first record that a crash left
+    /// incomplete. The discarded records are removed from disk, so that a later startup cannot mistake them
     /// for valid ones.
     fn truncate_at_frame(
         &self,
@@ -93,7 +94,8 @@ impl LogFiles {
     }
 }
 
-/// Returns the index of the first unsynced frame that is torn or follows a missing frame, if there is one.
+/// Returns the index in `frames` at which a crash cut the log short, if it did. That is the first unsynced
+/// frame that is incomplete or follows a missing frame.
 fn find_torn_tail(frames: &[FrameInFile]) -> Option<usize> {
     let synced = frames.iter().map(|(_, found)| found.header.synced_below).max()?;
     let mut expected = synced;
@@ -105,8 +107,8 @@ fn find_torn_tail(frames: &[FrameInFile]) -> Option<usize> {
     })
 }
 
-/// Returns the numbers of the log files in ascending order. A file's number is the sequence number of its
-/// first frame.
+/// Returns the numbers of the log files in ascending order. A file's number is its name, which is the
+/// sequence number of the first frame (on-disk record) in it.
 fn list_file_numbers(directory: &Path) -> Result<Vec<u64>, StoreError> {
     let mut numbers = Vec::new();
     for entry in fs::read_dir(directory).map_err(io_error("listing the log files"))? {

@@ -5,12 +5,14 @@ use crate::store::keys::{BlockKey, StoreKey};
 use crate::store::{Batch, Entry, StoreError};
 
 impl LogFiles {
-    /// Implements [`crate::store::Store::get`] for the log tree.
+    /// Returns the log block that is stored under `key`, or `None` if there is none. See
+    /// [`crate::store::Store::get`].
     pub(in crate::store) fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
         self.read_block(BlockKey::decode(key)?.0)
     }
 
-    /// Implements [`crate::store::Store::scan`] for the log tree.
+    /// Returns up to `items_max` log blocks with `from <= key < to`, in ascending order. See
+    /// [`crate::store::Store::scan`].
     pub(in crate::store) fn scan(
         &self,
         from: &[u8],
@@ -25,7 +27,7 @@ impl LogFiles {
         Ok(entries)
     }
 
-    /// Implements [`crate::store::Store::last_before`] for the log tree.
+    /// Returns the last log block with `key < to`. See [`crate::store::Store::last_before`].
     pub(in crate::store) fn last_before(&self, to: &[u8]) -> Result<Option<Entry>, StoreError> {
         while let Some(number) = self.last_block_before(block_number_bound(to)) {
             if let Some(block) = self.read_block(number)? {
@@ -35,8 +37,8 @@ impl LogFiles {
         Ok(None)
     }
 
-    /// Implements [`crate::store::Store::apply`] for the log tree. The batch is not atomic: a power loss may
-    /// keep only its first changes.
+    /// Writes and removes the log blocks in `batch`. Unlike [`crate::store::Store::apply`] on other trees,
+    /// this is not atomic: after a power loss, only the batch's first changes may remain.
     pub(in crate::store) fn apply(&self, batch: Batch) -> Result<(), StoreError> {
         let number = |(_, key, block): (_, Vec<u8>, _)| Ok((BlockKey::decode(&key)?.0, block));
         let changes: Vec<_> = batch.changes.into_iter().map(number).collect::<Result<_, StoreError>>()?;

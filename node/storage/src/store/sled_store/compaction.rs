@@ -17,8 +17,8 @@ use super::layout::{KEY_UPPER_BOUND, WritePlan, entry_bytes};
 use super::usage::ScanCursor;
 use super::{SledStore, StoreConfig, WriterState};
 
-/// The live data counts as shrinking if it has lost more than 1/N of its size since the last check, where N
-/// is this value.
+/// Compaction is postponed while the stored data shrinks by more than 1/N of its size between two checks,
+/// where N is this value. A compaction at that time would copy data that is about to be deleted.
 const SHRINK_THRESHOLD_DIVISOR: u64 = 50;
 
 /// The result of one step of background disk maintenance.
@@ -32,7 +32,8 @@ pub enum MaintenanceProgress {
     Compacted,
 }
 
-/// Returns whether the disk usage exceeds the live data by enough to justify a compaction.
+/// Returns whether the disk usage exceeds the size of the current keys and values (`live_bytes`) by enough to
+/// justify a compaction.
 ///
 /// `compacted_disk_bytes` is the disk usage after the last compaction. The usage must have grown by 50% since
 /// then, so that data that compacts poorly is not copied repeatedly.
@@ -48,19 +49,20 @@ pub fn should_compact(
         && disk_bytes as f64 > compacted_disk_bytes as f64 * 1.5
 }
 
-/// The sizes that the last compaction in this process started from and produced.
+/// The input and output sizes of the last compaction since startup.
 #[derive(Clone, Copy, Default)]
 pub(super) struct CompactionResult {
-    /// The size of the live data when the copy began, in bytes. Data that was removed later may already have
-    /// been copied, and still uses space in the copy.
+    /// The total size of the keys and values when the compaction began, in bytes. The size at the start is
+    /// used because data that is deleted during the compaction may already have been copied, and still takes
+    /// up space.
     live_bytes: u64,
     /// The size of the compacted database on disk, in bytes.
     disk_bytes: u64,
 }
 
 impl CompactionResult {
-    /// Estimates the compacted size for `live_bytes` of data, by scaling down the last result in proportion
-    /// to the data removed since.
+    /// Estimates the size on disk that a new compaction would produce for `live_bytes` of keys and values.
+    /// The last compaction's output size is scaled down in proportion, but never up.
     fn estimate_disk_bytes(self, live_bytes: u64) -> u64 {
         let share = u128::from(self.disk_bytes) * u128::from(live_bytes);
         let share = share.checked_div(self.live_bytes.into()).and_then(|bytes| u64::try_from(bytes).ok());
@@ -72,12 +74,14 @@ impl CompactionResult {
 pub(super) struct ActiveCompaction {
     target: Arc<Database>,
     cursor: ScanCursor,
-    /// The size of the live data when the compaction began, in bytes, or 0 if it had not been counted yet.
+    /// The total size of the keys and values when the compaction began, in bytes, or 0 if they had not been
+    /// counted yet.
     live_bytes: u64,
 }
 
 impl ActiveCompaction {
-    /// Applies to the copy those changes of a batch whose keys have already been copied.
+    /// Applies a batch's changes to the new database, but only for keys that the compaction has already
+    /// copied. The other keys are copied later, with their new values.
     pub(super) fn mirror_batch(&self, plan: &WritePlan) -> Result<(), StoreError> {
         self.target.apply(plan.writes().filter(|(key, _)| self.cursor.has_passed(key)))
     }
@@ -91,8 +95,8 @@ impl ActiveCompaction {
 }
 
 impl SledStore {
-    /// Performs one step of disk maintenance. After startup, the steps count the live data once. Later steps
-    /// compact the database when needed. Blocks on disk I/O.
+    /// Performs one step of disk maintenance. The first steps after startup measure the size of the stored
+    /// data. Later steps compact the database when needed. Blocks on disk I/O.
     pub fn run_maintenance_step(&self) -> Result<MaintenanceProgress, StoreError> {
         let _upkeep = self.maintenance_lock.lock();
         {
@@ -189,7 +193,8 @@ impl SledStore {
         Ok(())
     }
 
-    /// Copies the next page, or swaps the databases if the copy is complete. A failure aborts the compaction.
+    /// Copies the next page of entries to the new database, or switches to that database if the copy is
+    /// complete. A failure aborts the compaction.
     fn advance_compaction(&self) -> Result<MaintenanceProgress, StoreError> {
         let (target, live_bytes) = {
             let mut writer = self.writer.lock();
@@ -224,7 +229,7 @@ impl SledStore {
         Ok(MaintenanceProgress::Compacted)
     }
 
-    /// Replaces the current database with the completed copy, and returns the old database.
+    /// Replaces the current database with the compacted database `target`, and returns the old one.
     fn swap_database(&self, target: Database) -> Result<Database, StoreError> {
         target.sync()?;
         let mut current = self.database.write();

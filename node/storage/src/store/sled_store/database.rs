@@ -10,23 +10,24 @@ use std::time::Duration;
 use super::super::StoreError;
 use super::super::files::io_error;
 
-/// The size of a sled segment, in bytes.
+/// The size of a segment, the unit in which sled allocates its data file, in bytes.
 ///
-/// sled stores anything larger than a quarter of a segment in a separate file, which it never syncs. `layout`
-/// splits values so that no page reaches that size.
+/// sled stores any page that is larger than a quarter of a segment in a separate file, which it never syncs.
+/// The `layout` module therefore splits large values, so that no page reaches that size.
 pub(super) const SEGMENT_BYTES: usize = 2 << 20;
 
-/// The maximum number of attempts to open a database. After a database is closed, sled's threads may hold its
-/// lock a little longer.
+/// The maximum number of attempts to open a database. Retries are needed because sled's background threads
+/// may still hold the file lock shortly after the database was closed.
 const OPEN_ATTEMPTS_MAX: u32 = 200;
 const OPEN_RETRY_MS: u64 = 25;
 
-/// The number of batches after which the writer waits for sled to flush.
+/// The number of batches after which the writer waits for sled to flush. This works around a deadlock that
+/// occurs in sled 0.34 when too many disk writes are queued.
 ///
-/// sled 0.34 deadlocks if its writes pile up. To grow its file, it waits for an earlier truncation while
-/// holding its segment lock (`SegmentAccountant::bump_tip`). That truncation is queued behind the writes in a
-/// pool of seven threads, and each write ends by taking the same lock. A batch queues two writes plus one per
-/// segment that it fills, so this limit leaves threads free for the truncation.
+/// To grow its file, sled waits for an earlier truncation while it holds its segment lock
+/// (`SegmentAccountant::bump_tip`). The truncation runs in a pool of seven threads, behind the queued disk
+/// writes, and each of those writes needs the same lock to finish. A batch queues two disk writes, plus one
+/// per segment that it fills. This limit therefore keeps a thread free for the truncation.
 const UNFLUSHED_BATCHES_MAX: u64 = 2;
 
 /// An open sled database, with a separate handle for syncing its data file.

@@ -28,8 +28,11 @@ use super::super::StoreError;
 use super::super::files::{io_error, sync_directory};
 use super::large_batch::JournalFormat;
 
-/// The supported format lines of the `CURRENT` file, newest last. Their numbers correspond to
-/// [`keys::FORMAT_VERSION`]. Format 2 did not change the directory layout.
+/// The supported values of the first line of the `CURRENT` file, newest last. That line names the directory
+/// layout.
+///
+/// Each number is the [`keys::FORMAT_VERSION`] that introduced the layout. There is no line for format 2,
+/// because it did not change the layout.
 ///
 /// [`keys::FORMAT_VERSION`]: crate::store::keys::FORMAT_VERSION
 const SUPPORTED_FORMATS: [&str; 2] = [FORMAT_WITH_LOG_IN_DATABASE, "sojourn store format 3"];
@@ -51,9 +54,11 @@ const LOCK_RETRY_MS: u64 = 25;
 pub(super) struct DataDirectory {
     path: PathBuf,
     current_database_number: Mutex<u32>,
-    /// Whether the log was stored in the database, as in earlier releases, when the directory was opened.
+    /// Whether, at startup, the directory had the old layout that stores the replication log inside the
+    /// database instead of in separate files.
     has_log_in_database: bool,
-    /// The highest batch number that this process has written to the `SYNCED` file.
+    /// The highest batch number that this process has written to the `SYNCED` file, which records how far the
+    /// database is known to be synced.
     recorded_batch_number: Mutex<u64>,
     // This file is kept open to hold the lock. The operating system releases the lock when the process exits,
     // even after a crash.
@@ -98,30 +103,34 @@ impl DataDirectory {
         self.path.join(LOG_DIRECTORY)
     }
 
-    /// Returns the path of the journal file for large batches in the given format.
+    /// Returns the path of the journal file that saves a large batch while it is applied in chunks. Each
+    /// `format` has its own file name.
     pub(super) fn journal_path(&self, format: JournalFormat) -> PathBuf {
         self.path.join(format.file_name)
     }
 
-    /// Returns whether the log had to be migrated out of the database when the directory was opened.
+    /// Returns whether, at startup, the replication log was still stored inside the database and had to be
+    /// moved to separate files.
     pub(super) fn has_log_in_database(&self) -> bool {
         self.has_log_in_database
     }
 
-    /// Records that the log was migrated. From now on the log files are authoritative, and earlier releases
-    /// reject the directory.
+    /// Records that the replication log was moved from the database to separate files. From now on, those
+    /// files are authoritative, and releases that expect the old layout reject the directory.
     pub(super) fn mark_log_migrated(&self) -> Result<(), StoreError> {
         write_current_file(&self.path, *self.current_database_number.lock())
     }
 
-    /// Returns the path for the next database, after deleting any leftover data at that path.
+    /// Returns the path at which a compaction should create its new database, after deleting any leftover
+    /// data at that path.
     pub(super) fn prepare_next_database(&self) -> Result<PathBuf, StoreError> {
         let next = self.database_path(self.current_database_number.lock().saturating_add(1));
         remove_directory(&next)?;
         Ok(next)
     }
 
-    /// Makes the next database the current one. The change is durable when this returns.
+    /// Makes the new database that a compaction created the current one. The change is durable when this
+    /// returns.
     pub(super) fn promote_next_database(&self) -> Result<(), StoreError> {
         let mut current = self.current_database_number.lock();
         let next = current.saturating_add(1);
@@ -142,7 +151,8 @@ impl DataDirectory {
         Ok(())
     }
 
-    /// Returns an error if the database, whose last batch is `batch_number`, lacks batches that were synced.
+    /// Checks that the database has not lost synced data, by comparing the number of its last batch,
+    /// `batch_number`, with the number in the `SYNCED` file.
     pub(super) fn check_not_rolled_back(&self, batch_number: u64) -> Result<(), StoreError> {
         let corrupt = |detail| StoreError::Corrupt {
             place: self.current_database_path().display().to_string(),
@@ -212,7 +222,8 @@ fn acquire_directory_lock(path: &Path) -> Result<File, StoreError> {
     }
 }
 
-/// Rejects a directory that has no `CURRENT` file but contains other files, which could be unrelated data.
+/// Checks that `path` is either a Sojourn data directory, which has a `CURRENT` file, or is empty. Any other
+/// directory is rejected, because it could contain unrelated data.
 fn check_no_unrelated_files(path: &Path) -> Result<(), StoreError> {
     if path.join(CURRENT_FILE).exists() {
         return Ok(());

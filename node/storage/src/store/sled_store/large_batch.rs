@@ -20,15 +20,16 @@ use super::super::{Batch, Change, StoreError, Tree};
 
 /// The size above which a batch is applied in chunks, in bytes.
 ///
-/// sled's temporary allocations for a batch permanently fragment the heap between cached records. With 1.5 MB
-/// batches, that wastes a tenth of a node's memory.
+/// Large batches waste memory, because sled's temporary allocations for them leave permanent holes in the
+/// heap between cached records. With 1.5 MB batches, those holes take up a tenth of a node's memory.
 const LARGE_BATCH_THRESHOLD_BYTES: usize = 512 << 10;
 const CHECKSUM_BYTES: usize = 16;
 
-/// A journal file name and the chunk size that goes with it.
+/// The format of the journal that saves a large batch while it is applied in chunks: its file name and chunk
+/// size.
 ///
-/// Recovery counts the chunks that were applied before a crash, possibly by another release. Each chunk size
-/// therefore has its own file name.
+/// Crash recovery skips the chunks that were already applied, so it must split the batch exactly as the
+/// release that wrote the journal did. Each chunk size therefore has its own file name.
 #[derive(Clone, Copy)]
 pub(super) struct JournalFormat {
     pub(super) file_name: &'static str,
@@ -37,7 +38,8 @@ pub(super) struct JournalFormat {
 
 pub(super) const CURRENT_JOURNAL_FORMAT: JournalFormat =
     JournalFormat { file_name: "BATCH-5", chunk_bytes: 64 << 10 };
-/// The journal format of releases before data format 5.
+/// The large-batch journal format that releases before data format 5 wrote. It is needed to finish a batch
+/// that was interrupted before an upgrade.
 pub(super) const LEGACY_JOURNAL_FORMAT: JournalFormat =
     JournalFormat { file_name: "BATCH", chunk_bytes: 1 << 20 };
 
@@ -98,8 +100,8 @@ fn length_prefix(bytes: &[u8]) -> [u8; 4] {
     u32::try_from(bytes.len()).unwrap_or(u32::MAX).to_be_bytes()
 }
 
-/// Reads a journaled batch and the number of the batch that preceded it. Returns `None` if the journal is
-/// missing or incomplete, in which case none of the batch was applied.
+/// Reads a journal file, and returns the number of the preceding batch together with the saved batch. Returns
+/// `None` if the file is missing or incomplete, in which case none of the batch was applied.
 pub(super) fn load_journal(path: &Path) -> Result<Option<(u64, Batch)>, StoreError> {
     match fs::read(path) {
         Ok(file) => Ok(decode_journal(&file)),
@@ -108,10 +110,11 @@ pub(super) fn load_journal(path: &Path) -> Result<Option<(u64, Batch)>, StoreErr
     }
 }
 
-/// Converts an error that left a large batch partly applied into an I/O error.
+/// Converts an error that left a large batch partly applied into an I/O error, so that it counts as a disk
+/// failure.
 ///
-/// Even corruption then counts as a disk failure. Unlike with a single corrupt record, the node must stop
-/// writing until the next startup completes the batch.
+/// This also applies to corruption errors, which normally do not stop writes. After a partly applied batch,
+/// the node must stop writing until the next startup completes the batch.
 pub(super) fn into_disk_failure(error: StoreError) -> StoreError {
     match error {
         error @ StoreError::Io { .. } => error,

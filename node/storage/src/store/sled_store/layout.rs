@@ -7,10 +7,10 @@
 //! | tree, key | 1, chunk count (u32), length (u64), XXH3-128 of the value |
 //! | tree + 0x80, key length (u32), key, chunk index (u32) | the chunk |
 //!
-//! A value of [`CHUNK_BYTES`] or more is split into chunks. sled writes a page that is too large for its log
-//! to a separate file, which it never syncs and may leave behind. Chunks keep pages below that size. A leaf
-//! page has at most 16 entries before it splits, and gains up to 3 more when it merges with a neighbor. Even
-//! 20 chunks are well below a quarter of a segment.
+//! A value of [`VALUE_CHUNK_BYTES`] or more is split into chunks. sled writes a page that is too large for
+//! its log to a separate file, which it never syncs and may leave behind. Chunks keep pages below that size.
+//! A leaf page has at most 16 entries before it splits, and gains up to 3 more when it merges with a
+//! neighbor. Even 20 chunks are well below a quarter of a segment.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +19,7 @@ use xxhash_rust::xxh3::xxh3_128;
 use super::super::{Batch, Entry, StoreError, Tree};
 use super::database::{Database, SEGMENT_BYTES};
 
-/// The maximum size of a value in one sled entry, in bytes.
+/// The maximum size of a value in one sled entry, in bytes. Larger values are split into chunks of this size.
 pub(super) const CHUNK_BYTES: usize = SEGMENT_BYTES / 4 / 32;
 const INLINE_VALUE_TAG: u8 = 0;
 const CHUNKED_VALUE_TAG: u8 = 1;
@@ -39,7 +39,7 @@ pub(super) struct WritePlan {
 /// The change to one sled entry.
 #[derive(Default)]
 pub(super) struct EntryChange {
-    /// The size of the entry's key and value before the change in bytes, or 0 if the entry did not exist.
+    /// The size in bytes of the entry's key and value before the change, or 0 if the entry did not exist.
     pub(super) bytes_before: u64,
     /// The new value, or `None` to remove the entry.
     pub(super) value: Option<Vec<u8>>,
@@ -52,8 +52,8 @@ struct ChunkedValueHeader {
     checksum: u128,
 }
 
-/// Translates `batch` into changes to sled entries. This reads the entries that the batch replaces, so no
-/// other write may run until the plan is applied.
+/// Translates `batch` into changes to sled entries. The result depends on the entries that the batch
+/// replaces, so no other write may run until it is applied.
 pub(super) fn plan_batch(
     database: &Database,
     batch: Batch,
@@ -84,8 +84,8 @@ pub(super) fn read_batch_number(database: &Database) -> Result<u64, StoreError> 
     })
 }
 
-/// Reads the value of `key`. The outer `Option` is `None` if the value's chunks are inconsistent, as after a
-/// concurrent write. The inner one is `None` if the key does not exist.
+/// Reads the value of `key`. Returns `Some(None)` if the key does not exist. Returns `None` if the value is
+/// stored in several chunks that do not match, which can happen during a concurrent write.
 pub(super) fn get(
     database: &Database,
     tree: Tree,
@@ -97,8 +97,8 @@ pub(super) fn get(
     }
 }
 
-/// Returns up to `items_max` entries with `from <= key < to`. Returns `None` if a value's chunks are
-/// inconsistent, as after a concurrent write.
+/// Returns up to `items_max` entries with `from <= key < to`. Returns `None` if a value is stored in several
+/// chunks that do not match, which can happen during a concurrent write.
 pub(super) fn scan(
     database: &Database,
     tree: Tree,
@@ -131,8 +131,8 @@ pub(super) fn scan_keys(
     found.map(|entry| Ok(entry?.0.get(1..).unwrap_or_default().to_vec())).collect()
 }
 
-/// Returns the last entry with `key < to`. The outer `Option` is `None` if the value's chunks are
-/// inconsistent, as after a concurrent write.
+/// Returns the last entry with `key < to`, or `Some(None)` if there is none. Returns `None` if its value is
+/// stored in several chunks that do not match, which can happen during a concurrent write.
 pub(super) fn last_before(
     database: &Database,
     tree: Tree,
@@ -146,7 +146,8 @@ pub(super) fn last_before(
     Ok(assemble_value(database, tree, key, &head)?.map(|value| Some((key.to_vec(), value))))
 }
 
-/// Creates the error for a value whose chunks are inconsistent even though no write is in progress.
+/// Creates the corruption error for a large value whose chunks do not match, although no write is in
+/// progress.
 pub(super) fn inconsistent_chunks_error(tree: Tree) -> StoreError {
     corruption_error(tree, "the chunks of a value are inconsistent")
 }
@@ -198,13 +199,13 @@ impl WritePlan {
 }
 
 impl EntryChange {
-    /// Returns the size of the entry's key and value after the change in bytes, or 0 if the entry is removed.
+    /// Returns the size in bytes of the entry's key and value after the change, or 0 if the entry is removed.
     pub(super) fn bytes_after(&self, key: &[u8]) -> u64 {
         self.value.as_ref().map_or(0, |value| entry_bytes(key, value.len()))
     }
 }
 
-/// Returns the number of bytes that a sled entry contributes to the live data size.
+/// Returns the size of a sled entry's key and value, in bytes.
 pub(super) fn entry_bytes(key: &[u8], value_bytes: usize) -> u64 {
     (key.len() + value_bytes) as u64
 }
@@ -218,7 +219,8 @@ impl ChunkedValueHeader {
         head
     }
 
-    /// Decodes the header in a value's main entry. Returns `None` if the value is stored inline.
+    /// Decodes `head`, the sled value that is stored under a store key. Returns `None` if it contains the
+    /// value itself, instead of a header for separately stored chunks.
     fn decode(tree: Tree, head: &[u8]) -> Result<Option<Self>, StoreError> {
         let unknown = || corruption_error(tree, "unknown entry format");
         match head.split_first() {
@@ -243,8 +245,8 @@ impl ChunkedValueHeader {
     }
 }
 
-/// Returns the value whose main entry is `head`, joining its chunks if it has any. Returns `None` if the
-/// chunks do not match the header.
+/// Returns the store value for `key`. `head` is the sled value under that key, which contains either the
+/// value itself or a header for its chunks. Returns `None` if the chunks do not match the header.
 fn assemble_value(
     database: &Database,
     tree: Tree,

@@ -7,13 +7,14 @@ use super::database::Database;
 use super::directory::{DataDirectory, remove_directory};
 use super::{SledStore, layout};
 
-/// The number of blocks to copy or remove per batch.
+/// The number of log blocks that the migration copies or removes per batch.
 const BLOCKS_PER_BATCH: usize = 64;
 
-/// Opens the log files, and first copies the log blocks from the database if they have not been migrated yet.
+/// Opens the log files. If an earlier release stored the replication log inside the database, first copies it
+/// to the files.
 ///
-/// The database keeps its blocks until [`SledStore::remove_migrated_blocks`] runs. After a crash, one
-/// complete log therefore remains, and `CURRENT` says which one.
+/// The database keeps its copy until [`SledStore::remove_migrated_log_blocks`] runs. After a crash, one
+/// complete log therefore remains, and the `CURRENT` file says which one.
 pub(super) fn open_log(directory: &DataDirectory, database: &Database) -> Result<LogFiles, StoreError> {
     if !directory.has_log_in_database() {
         return LogFiles::open(&directory.log_path());
@@ -42,7 +43,8 @@ pub(super) fn open_log(directory: &DataDirectory, database: &Database) -> Result
 }
 
 impl SledStore {
-    /// Removes the log blocks that remain in the database after the migration.
+    /// Removes the replication log's old blocks from the database, after they have been copied to the log
+    /// files.
     pub(super) fn remove_migrated_blocks(&self) -> Result<(), StoreError> {
         loop {
             let keys =

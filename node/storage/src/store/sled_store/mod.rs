@@ -39,19 +39,20 @@ use usage::LiveByteCounter;
 use super::log_files::LogFiles;
 use super::{Batch, Entry, Store, StoreConfig, StoreError, Tree};
 
-/// The number of syncs after opening that each update the `SYNCED` file. After that, only one sync in
-/// `SYNC_MARKER_INTERVAL` updates it.
+/// The number of syncs after startup that each update the `SYNCED` file. That file records the last synced
+/// batch, so that lost data can be detected. Later, only one sync in `SYNCS_PER_SYNCED_FILE_UPDATE` updates
+/// it.
 const SYNC_MARKER_INITIAL_SYNCS: u64 = 8;
 const SYNC_MARKER_INTERVAL: u64 = 256;
 
 /// A persistent store in one data directory, based on sled.
 ///
-/// Writes are serialized, while reads normally wait only for the moment in which a compaction swaps
-/// databases. After a write or sync fails, the disk's state is unknown, so all later writes and syncs fail
+/// Writes run one at a time. Reads normally do not wait, except briefly when a compaction switches to the new
+/// database. After a write or sync fails, the disk's state is unknown, so all later writes and syncs fail
 /// until the store is reopened.
 pub struct SledStore {
     config: StoreConfig,
-    // Lock order: `maintenance_lock`, `writer`, `database`.
+    // Lock order: `maintenance_lock`, `writer_state`, `database`.
     maintenance_lock: Mutex<()>,
     writer: Mutex<WriterState>,
     database: RwLock<Database>,
@@ -71,7 +72,8 @@ struct WriterState {
     live_bytes: LiveByteCounter,
     active_compaction: Option<ActiveCompaction>,
     last_compaction: CompactionResult,
-    /// The size of the live data at the previous compaction check, in bytes.
+    /// The total size of the current keys and values when the need for a compaction was last checked, in
+    /// bytes.
     live_bytes_at_last_check: u64,
 }
 
@@ -80,8 +82,8 @@ struct WriterState {
 pub struct StoreUsage {
     /// The disk space that the store uses, in bytes.
     pub disk_bytes: u64,
-    /// The total size of all live keys and values, in bytes. It is `None` until they have been counted once
-    /// after startup.
+    /// The total size of the current keys and values, in bytes, without the space that a compaction could
+    /// reclaim. It is `None` until a background scan has counted them after startup.
     pub live_bytes: Option<u64>,
     /// The number of compactions that have finished since the store was opened.
     pub compactions: u64,
@@ -156,7 +158,8 @@ impl SledStore {
         self.apply_chunks(&mut writer, format, large_batch::split_into_chunks(batch, format))
     }
 
-    /// Applies the chunks of a journaled large batch, syncs them, and then removes the journal file.
+    /// Applies the chunks of a large batch that is already saved in a journal file. Then syncs the database
+    /// and removes the journal file.
     fn apply_chunks(
         &self,
         writer: &mut WriterState,
@@ -308,8 +311,8 @@ impl Drop for SledStore {
 }
 
 impl WriterState {
-    /// Repeats a batch on the compaction's copy, if a compaction is in progress. The write does not depend on
-    /// the copy, so a failure only aborts the compaction.
+    /// Applies a batch to the new database that a running compaction is filling, if there is one. A failure
+    /// aborts the compaction, but does not fail the write, which still goes to the current database.
     fn mirror_to_compaction(&mut self, plan: &WritePlan) {
         if let Some(Err(error)) = self.active_compaction.as_ref().map(|copying| copying.mirror_batch(plan)) {
             sojourn_base::warn!(%error, "disk compaction aborted");

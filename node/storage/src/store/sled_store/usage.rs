@@ -2,14 +2,14 @@
 
 use super::layout::WritePlan;
 
-/// A running count of the bytes in all live keys and values.
+/// A running total of the size of all current keys and values, in bytes.
 ///
-/// After startup, an incremental scan counts the entries in key order. A write behind the scan's cursor
-/// adjusts the count, and a write ahead of it is counted when the scan gets there.
+/// After startup, an incremental scan counts the entries in key order. A write to a key that the scan has
+/// passed adjusts the total. A write to any other key is counted when the scan gets there.
 #[derive(Default)]
 pub(super) struct LiveByteCounter {
     bytes: u64,
-    /// The position up to which the initial scan has counted the entries.
+    /// How far the scan that counts the existing entries after startup has progressed.
     cursor: ScanCursor,
 }
 
@@ -44,12 +44,14 @@ impl ScanCursor {
 }
 
 impl LiveByteCounter {
-    /// Returns the size of the live data in bytes, or `None` if the initial scan has not finished.
+    /// Returns the total size of the current keys and values in bytes, or `None` if the scan that counts them
+    /// after startup has not finished.
     pub(super) fn total(&self) -> Option<u64> {
         matches!(self.cursor, ScanCursor::End).then_some(self.bytes)
     }
 
-    /// Returns the key at which the initial scan resumes, or `None` if the scan is complete.
+    /// Returns the key at which to continue counting the existing entries, or `None` if all have been
+    /// counted.
     pub(super) fn resume_key(&self) -> Option<Vec<u8>> {
         self.cursor.resume_key()
     }
@@ -60,7 +62,8 @@ impl LiveByteCounter {
         self.cursor = reached;
     }
 
-    /// Updates the count for an applied batch. Keys that the scan has not reached yet are ignored.
+    /// Updates the total for a batch that was applied. Keys that the counting scan has not reached yet are
+    /// ignored, because the scan will count them.
     pub(super) fn apply_plan(&mut self, plan: &WritePlan) {
         for (key, change) in &plan.changes {
             if self.cursor.has_passed(key) {

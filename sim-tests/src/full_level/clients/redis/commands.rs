@@ -30,7 +30,8 @@ fn key_name(key: Key) -> String {
     }
 }
 
-/// Returns the command lines for request `id`. The reply to the last line is the request's reply.
+/// Formats `command` as one or more inline Redis commands. `id` identifies the request, and is also the value
+/// that it writes. The reply to the last line counts as the request's reply.
 pub(super) fn command_lines(id: usize, key: Key, command: Command) -> Vec<String> {
     let name = key_name(key);
     let pair = format!("{name}:a {name}:b");

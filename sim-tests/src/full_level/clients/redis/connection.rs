@@ -54,7 +54,8 @@ impl RedisConnection {
         self.receive().await.ok().filter(|reply| !matches!(reply, RedisReply::Failed(_)))
     }
 
-    /// Returns whether the node has closed this idle connection, as it does when it stops being ready.
+    /// Returns whether the node has closed this idle connection. A node closes its Redis connections when it
+    /// stops being ready.
     pub(super) fn is_closed(&mut self) -> bool {
         // An idle connection expects no data, so any completed read means that it was closed.
         Pin::new(&mut self.0).poll_fill_buf(&mut Context::from_waker(Waker::noop())).is_ready()

@@ -20,10 +20,11 @@ use crate::plan::{NodeId, generate_redis_tasks};
 use crate::record::{NodeState, RedisReply, RedisRequest, RunEvent};
 
 const LOCK_TTL_MS: u64 = 2_500;
-/// The maximum number of reads per pipeline in the final comparison.
+/// The maximum number of reads per pipeline when all keys are read at the end of the run.
 const FINAL_READS_MAX: usize = 32;
 
-/// Runs the region's Redis tasks, and then reads every key of the run for the final comparison.
+/// Runs the region's Redis workload. At the end of the run, reads every key so that the regions' values can
+/// be compared.
 pub(super) async fn run(context: ClientContext) {
     let steps = generate_redis_tasks(&context.plan);
     let keys: BTreeSet<Key> = steps.iter().flat_map(|step| task_keys(&step.task)).collect();
@@ -73,8 +74,8 @@ struct PooledConnection {
 }
 
 impl ConnectionPool {
-    /// Runs one task on a pooled connection. On failure, abandons the task, closes the connection and returns
-    /// `None`.
+    /// Runs one task of the Redis workload on a pooled connection. On failure, abandons the task, closes the
+    /// connection and returns `None`.
     async fn run_task(self, step: ScheduledTask) -> Option<()> {
         let mut pooled = self.acquire_connection(step.node_selector).await?;
         match step.task {
@@ -110,8 +111,8 @@ impl ConnectionPool {
         Some(())
     }
 
-    /// Returns an idle or new connection to one of the region's running members, even if that member is not
-    /// ready. `choice` selects the member.
+    /// Returns a connection to one of the region's running members, reusing an idle connection if possible.
+    /// `choice` selects the member, which does not have to be ready.
     async fn acquire_connection(&self, choice: usize) -> Option<PooledConnection> {
         let context = &self.context;
         let non_members = context.blackboard.state.lock().non_members.clone();

@@ -15,17 +15,20 @@ use super::write::Writer;
 use super::{CREATION_BASE_MS, DecodeError, Section, header};
 use crate::session::hlc::from_wall_ms;
 
-/// The maximum size of a shape's constant bytes. A fragment that exceeds it has no shape.
+/// The maximum size of the constant bytes in a `FragmentShape` template. A change that needs more is sent
+/// without a template.
 const LITERALS_BYTES_MAX: usize = 256;
 
-/// The maximum number of placeholders in a shape. A fragment that exceeds it has no shape.
+/// The maximum number of placeholders in a `FragmentShape` template. A change that needs more is sent without
+/// a template.
 const PLACEHOLDERS_MAX: usize = 64;
 
-/// A template for encoded fragments: constant bytes, with placeholders for the fields that vary.
+/// A template that compresses similar replicated changes (fragments). It consists of their constant bytes,
+/// with placeholders for the fields that vary.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct FragmentShape {
     literals: Vec<u8>,
-    /// The placeholders, each with the offset in `literals` at which it is inserted, sorted by offset.
+    /// The placeholders, each with the offset in `literal_bytes` at which it is inserted, sorted by offset.
     placeholders: Vec<(u16, Placeholder)>,
 }
 
@@ -35,37 +38,39 @@ enum Placeholder {
     LastSeen,
     /// The sequence number of the write.
     Seq,
-    /// A sequence number in the write's causal context.
+    /// The sequence number of an earlier write that this write had seen.
     SeenSeq,
     Stamp,
-    /// An attribute value, with the two-bit code of its kind.
+    /// An attribute value, with the two-bit code of its type (raw bytes, text or JSON).
     Value(u8),
 }
 
-/// The fields of a fragment that fill the placeholders of its shape.
+/// The fields that vary between similar replicated changes. They fill the placeholders of a `FragmentShape`
+/// template.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct VariableFields {
     /// The sequence number of the write.
     pub seq: u64,
-    /// The HLC timestamp of the write, or of the touch if the fragment writes no attributes.
+    /// The hybrid logical clock timestamp of the write. If the write sets no attributes, this is the time of
+    /// the session's last use.
     pub timestamp_hlc: u64,
-    /// The HLC timestamp of the session's creation.
+    /// The hybrid logical clock timestamp of the session's creation.
     pub created_hlc: u64,
-    /// The time of the session's last touch, in milliseconds since the Unix epoch.
+    /// The time of the session's last use, in milliseconds since the Unix epoch.
     pub last_seen_ms: u64,
-    /// The sequence numbers in the causal contexts of the attribute writes, in encoding order.
+    /// The sequence numbers of the earlier writes that the attribute writes had seen, in encoding order.
     pub seen_seqs: Vec<u64>,
     /// The written attribute values, in encoding order.
     pub values: Vec<Bytes>,
 }
 
 impl FragmentShape {
-    /// Returns whether the shape has a placeholder for [`VariableFields::last_seen_ms`].
+    /// Returns whether the template has a placeholder for [`VariableFields::last_seen_ms`].
     pub fn has_last_seen(&self) -> bool {
         self.placeholders.iter().any(|(_, gap)| *gap == Placeholder::LastSeen)
     }
 
-    /// Returns the number of placeholders for causal context sequence numbers.
+    /// Returns the number of placeholders that `VariableFields::causal_context_seqs` must fill.
     pub fn seen_count(&self) -> usize {
         self.placeholders.iter().filter(|(_, gap)| *gap == Placeholder::SeenSeq).count()
     }
@@ -75,7 +80,7 @@ impl FragmentShape {
         self.placeholders.iter().filter(|(_, gap)| matches!(gap, Placeholder::Value(_))).count()
     }
 
-    /// Rebuilds an encoded fragment by filling the placeholders with `fields`.
+    /// Rebuilds an encoded change by filling the template's placeholders with `fields`.
     ///
     /// Missing fields are written as 0 or empty, and surplus fields are ignored.
     pub fn fill(&self, fields: &VariableFields) -> Bytes {
@@ -108,10 +113,10 @@ impl FragmentShape {
     }
 }
 
-/// Splits the fragment of the write `seq` into its shape and variable fields. Returns `None` if it has no
-/// shape.
+/// Splits an encoded change into a reusable template and its variable fields. `seq` is the sequence number of
+/// the write. Returns `None` if the change is not suitable for a template.
 ///
-/// The result depends only on the arguments, and [`FragmentShape::fill`] reverses the split.
+/// The result depends only on the arguments, and [`FragmentShape::fill_placeholders`] reverses the split.
 pub fn split_fragment(fragment: &Bytes, seq: u64) -> Option<(FragmentShape, VariableFields)> {
     let mut splitter = FragmentSplitter {
         fragment,
@@ -130,11 +135,12 @@ pub fn split_fragment(fragment: &Bytes, seq: u64) -> Option<(FragmentShape, Vari
     (fits && shape.fill(&fields) == *fragment).then_some((shape, fields))
 }
 
-/// The parser state while a fragment is split into its shape and variable fields.
+/// The state of the parser that splits an encoded change into a template and its variable fields.
 struct FragmentSplitter<'a> {
     fragment: &'a Bytes,
     reader: Reader<'a>,
-    /// The offset up to which the fragment has been added to the shape.
+    /// The offset in `fragment` up to which all bytes were added to the template, as constant bytes or
+    /// placeholders.
     consumed_offset: usize,
     shape: FragmentShape,
     fields: VariableFields,
@@ -180,7 +186,8 @@ impl<'a> FragmentSplitter<'a> {
         self.reader.finish()
     }
 
-    /// Splits an attribute's register, which must contain only the fragment's own write.
+    /// Splits one attribute into constant bytes and placeholders. Fails unless the attribute contains exactly
+    /// one write, with the expected sequence number.
     fn split_register(&mut self) -> Result<(), DecodeError> {
         let head = self.reader.read_varint()?;
         let seq = self.read_placeholder(Placeholder::Seq, Reader::read_varint)?;

@@ -9,7 +9,8 @@ use sojourn_model::session::{Origin, VersionVector};
 
 use super::{ENTRY_WAIT_MAX, uncovered_part};
 
-/// The writes whose log entries are still awaited, either for one record or for all records of a transfer.
+/// Writes that arrived in a peer's full state, and whose log entries are still awaited. One value covers
+/// either a single record, or all records that a peer is copying to this node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct AwaitedWrites {
     /// The writes that the record definitely contains. It omits those that the partition had already received
@@ -18,10 +19,11 @@ pub(super) struct AwaitedWrites {
     by_origin: BTreeMap<Origin, AwaitedEntry>,
 }
 
-/// The highest write from one origin that a record may contain, and the deadline for its log entry.
+/// The newest write from one origin (node incarnation) that a record may contain, and the deadline by which
+/// its log entry should arrive.
 ///
-/// The deadline is extended only when a higher write is seen. Otherwise, a write that was lost with its
-/// origin would be awaited for as long as any peer reports it.
+/// The deadline is extended only when a newer write is seen. Otherwise, a write that was lost with its node
+/// would be awaited for as long as any peer reports it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 struct AwaitedEntry {
     seq: u64,
@@ -40,8 +42,8 @@ impl AwaitedWrites {
         self.by_origin.values_mut().for_each(|awaited| awaited.deadline = now + ENTRY_WAIT_MAX);
     }
 
-    /// Starts waiting for the writes in `ahead`, and adds the part of `confirmed` that the partition has not
-    /// received.
+    /// Starts waiting for the log entries of the writes in `ahead`. Also remembers that the record definitely
+    /// contains the writes in `confirmed`, except for those that `received` already covers.
     pub(super) fn add_writes(
         &mut self,
         confirmed: &VersionVector,
@@ -58,7 +60,7 @@ impl AwaitedWrites {
         }
     }
 
-    /// Drops the writes whose entries have arrived or have timed out, and adds the timed-out ones to
+    /// Drops the writes whose log entries have arrived or have timed out, and adds the timed-out ones to
     /// `abandoned`. Returns whether any writes remain.
     pub(super) fn retain_pending(
         &mut self,
@@ -76,7 +78,7 @@ impl AwaitedWrites {
         !self.by_origin.is_empty()
     }
 
-    /// Returns the writes whose entries have neither arrived nor timed out.
+    /// Returns the writes whose log entries have neither arrived nor timed out.
     pub(super) fn pending_writes(&self, received: &VersionVector, now: Duration) -> VersionVector {
         let ahead =
             self.by_origin.iter().filter(|(origin, it)| received.get(origin) < it.seq && now < it.deadline);
@@ -89,14 +91,14 @@ impl AwaitedWrites {
     }
 }
 
-/// The maximum number of origins for which an abandoned write is remembered. At the limit, the lowest origin
-/// is dropped.
+/// The maximum number of origins (node incarnations) for which a timed-out write is remembered. At the limit,
+/// the first origin in sort order is dropped.
 const ORIGINS_MAX: usize = 1_024;
 
 /// The writes whose log entries did not arrive before their deadlines.
 ///
-/// A write can be awaited again once more entries from its origin arrive, because the origin or its relay was
-/// only slow.
+/// If more entries from the same origin (node incarnation) arrive later, delivery was only slow, and the
+/// write can be awaited again.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct AbandonedWrites {
     by_origin: BTreeMap<Origin, AbandonedWrite>,
@@ -104,10 +106,10 @@ pub(super) struct AbandonedWrites {
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 struct AbandonedWrite {
-    /// The highest sequence number that timed out.
+    /// The highest sequence number whose log entry did not arrive in time.
     seq: u64,
-    /// The sequence number up to which the partition had received the origin's entries at the time of the
-    /// timeout.
+    /// The highest sequence number that the partition had received from the same origin, without gaps, when
+    /// the wait timed out.
     received_seq: u64,
 }
 
@@ -122,7 +124,7 @@ impl AbandonedWrites {
         }
     }
 
-    /// Returns the writes in `seen` that the partition has neither received nor abandoned.
+    /// Returns the writes in `seen` whose log entries have neither arrived nor timed out.
     pub(super) fn still_expected(&self, seen: &VersionVector, received: &VersionVector) -> VersionVector {
         let mut ahead = uncovered_part(seen, received);
         ahead.dots.retain(|origin, seq| {

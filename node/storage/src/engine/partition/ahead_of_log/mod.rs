@@ -20,30 +20,31 @@ use sojourn_model::session::{Key, VersionVector};
 use crate::engine::codec::{Malformed, Reader, put_number, put_vector};
 use awaited::{AbandonedWrites, AwaitedWrites};
 
-/// The maximum number of tracked records per partition. At the limit, the record with the earliest deadline
-/// is dropped.
+/// The maximum number of records per partition for which missing log entries are tracked. At the limit, the
+/// record whose wait would time out first is no longer tracked.
 const RECORDS_MAX: usize = 1_024;
 
-/// How long to wait for a log entry, from the time its write was first seen in a record or from startup. An
-/// entry that was lost with its origin never arrives, and causal tokens that include it would otherwise block
-/// forever.
+/// How long to wait for the log entry of a write that a record already contains. The wait restarts at
+/// startup. It is limited because an entry that was lost with its node never arrives, and requests whose
+/// causal tokens include that write would otherwise never succeed.
 const ENTRY_WAIT_MAX: Duration = Duration::from_secs(600);
 
-/// The writes that a partition's records contain, but that its version vector does not cover yet.
+/// The writes that a partition's records contain although their log entries have not arrived yet. Such writes
+/// come from merging a peer's full state, and the partition's version vector does not cover them.
 ///
 /// In all methods, `received` is the partition's version vector.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(in crate::engine) struct WritesAheadOfLog {
     records: BTreeMap<Key, AwaitedWrites>,
-    /// The writes that any record may contain, because a transfer has merged some records but has not
-    /// finished.
+    /// The writes that an unfinished transfer (a copy of the partition from a peer) may have brought into any
+    /// record.
     transfer: Option<AwaitedWrites>,
     abandoned: AbandonedWrites,
 }
 
 impl WritesAheadOfLog {
-    /// Records that a peer's state was merged into the record at `key`. The state contains all of the
-    /// record's writes that `confirmed` covers, and no writes beyond `seen`.
+    /// Tracks the writes that merging a peer's full state brought into the record at `key`. The state
+    /// contains every write to that record that `confirmed` covers, and no write that `seen` does not cover.
     pub(super) fn record_merge(
         &mut self,
         key: Key,
@@ -65,7 +66,8 @@ impl WritesAheadOfLog {
         self.records.entry(key).or_default().add_writes(confirmed, &ahead, received, now);
     }
 
-    /// Records that a transfer is about to merge records that contain no writes beyond `seen`.
+    /// Tracks the writes in a batch of records that a peer has copied to this node. Call this before merging
+    /// the batch. `seen` covers all writes that the records may contain.
     pub(super) fn record_transfer(&mut self, seen: &VersionVector, received: &VersionVector, now: Duration) {
         self.expire_transfer(received, now);
         let ahead = self.abandoned.still_expected(seen, received);
@@ -86,7 +88,7 @@ impl WritesAheadOfLog {
         }
     }
 
-    /// Stops tracking the writes whose entries have arrived or have timed out.
+    /// Stops tracking the writes whose log entries have arrived or have timed out.
     fn expire_all(&mut self, received: &VersionVector, now: Duration) {
         self.expire_transfer(received, now);
         self.records.retain(|_, ahead| ahead.retain_pending(received, now, &mut self.abandoned));
@@ -96,7 +98,8 @@ impl WritesAheadOfLog {
         self.transfer.take_if(|ahead| !ahead.retain_pending(received, now, &mut self.abandoned));
     }
 
-    /// Does the work of [`Self::expire_all`] for the transfer and for the record at `key` only.
+    /// Stops tracking the writes whose log entries have arrived or have timed out. Checks only the writes of
+    /// the record at `key`, and those of an unfinished transfer.
     fn expire_record(&mut self, key: &Key, received: &VersionVector, now: Duration) {
         self.expire_transfer(received, now);
         let ahead = self.records.get_mut(key);
@@ -105,7 +108,8 @@ impl WritesAheadOfLog {
         }
     }
 
-    /// Adds to `seen` the writes beyond `received` that a reader of this record may have seen.
+    /// Extends `seen` with the writes that the record at `key` may contain although their log entries have
+    /// not arrived.
     pub(super) fn add_writes_for_record(
         &mut self,
         key: &Key,
@@ -123,7 +127,8 @@ impl WritesAheadOfLog {
         ahead.for_each(|ahead| seen.merge(ahead.pending_writes(received, now)));
     }
 
-    /// Adds to `seen` the writes beyond `received` that any record may contain.
+    /// Extends `seen` with the writes that any record of the partition may contain although their log entries
+    /// have not arrived.
     pub(super) fn add_writes_for_all_records(
         &self,
         seen: &mut VersionVector,
@@ -134,8 +139,9 @@ impl WritesAheadOfLog {
         ahead.for_each(|ahead| seen.merge(ahead.pending_writes(received, now)));
     }
 
-    /// Returns the part of `required` that merged states are not known to have brought into the record. The
-    /// partition's version vector must cover that part instead. Returns `None` if the record is not tracked.
+    /// Returns `required` without the writes that the record at `key` is known to have received through a
+    /// peer's full state. The remaining writes must have arrived as log entries for the record to satisfy
+    /// `required`. Returns `None` if the record is not tracked.
     pub(super) fn unconfirmed_writes(&self, key: &Key, required: &VersionVector) -> Option<VersionVector> {
         let ahead = self.records.get(key)?;
         let unconfirmed_writes =
@@ -148,15 +154,16 @@ impl WritesAheadOfLog {
         self.records.remove(key);
     }
 
-    /// Clears the confirmed writes of a record that was lost on disk. Its awaited writes are kept, because
-    /// earlier readers may have seen them.
+    /// Forgets which writes a record definitely contains, because the record was lost on disk. The writes
+    /// that it may have contained stay tracked, because earlier readers may have seen them.
     pub(super) fn mark_record_lost(&mut self, key: &Key) {
         if let Some(ahead) = self.records.get_mut(key) {
             ahead.confirmed = VersionVector::new();
         }
     }
 
-    /// Restarts the timeout of every awaited entry. Call this at startup.
+    /// Restarts the timeout of every log entry that has not arrived yet. Call this at startup, because the
+    /// deadlines are not persisted.
     pub(in crate::engine) fn reset_deadlines(&mut self, now: Duration) {
         self.transfer
             .iter_mut()
@@ -164,11 +171,11 @@ impl WritesAheadOfLog {
             .for_each(|ahead| ahead.reset_deadlines(now));
     }
 
-    /// Encodes the writes that are still awaited.
+    /// Encodes the writes whose log entries have neither arrived nor timed out.
     ///
-    /// The encoding starts with 1 and the transfer's writes, or with 0 if there are none. The record count
-    /// follows. Each record has its key, a vector of the writes that it definitely contains, and a vector of
-    /// those that it may contain.
+    /// The first byte is 1 if a version vector for an unfinished transfer follows, and 0 otherwise. Next
+    /// comes the number of records. Each record has its key, a vector of the writes that it definitely
+    /// contains, and a vector of those that it may contain.
     pub(super) fn encode(&self, received: &VersionVector, now: Duration, out: &mut Vec<u8>) {
         let awaited = |ahead: &AwaitedWrites| {
             Some(ahead.pending_writes(received, now)).filter(|seen| !seen.dots.is_empty())
@@ -189,7 +196,7 @@ impl WritesAheadOfLog {
     /// Decodes the output of [`Self::encode`].
     ///
     /// # Errors
-    /// Returns [`Malformed`] if the input is not a valid encoding.
+    /// Returns [`MalformedDataError`] if the input is not a valid encoding.
     pub(super) fn decode(reader: &mut Reader) -> Result<Self, Malformed> {
         let mut ahead_of_log = Self::default();
         if reader.read_byte()? != 0 {
@@ -206,7 +213,7 @@ impl WritesAheadOfLog {
     }
 }
 
-/// Returns the entries of `vector` that `received` does not cover.
+/// Returns the components of `vector` whose sequence numbers are higher than those in `received`.
 fn uncovered_part(vector: &VersionVector, received: &VersionVector) -> VersionVector {
     let uncovered_part = vector.dots.iter().filter(|(origin, seq)| received.get(origin) < **seq);
     VersionVector { dots: uncovered_part.map(|(origin, seq)| (*origin, *seq)).collect() }

@@ -15,59 +15,65 @@ use sojourn_model::session::{Dot, Origin, RetiredOrigins, VersionVector};
 use super::ranges::DotRanges;
 use crate::engine::codec::{Malformed, Reader, put_number, put_origin, put_vector};
 
-/// The maximum number of out-of-order ranges per partition. Entries that would need more ranges are dropped,
-/// and gossip delivers them later.
+/// The maximum number of sequence number ranges per partition for entries that arrived out of order. An entry
+/// that would need another range is dropped, and gossip delivers it later.
 const OUT_OF_ORDER_RANGES_MAX: usize = 65_536;
 
-/// The maximum number of rejected dots that are remembered per partition. At the limit, the lowest dot is
-/// dropped.
+/// The maximum number of invalid log entries whose IDs (dots) are remembered per partition. At the limit, the
+/// lowest ID is forgotten.
 const REJECTED_DOTS_MAX: usize = 1_024;
 
-/// The maximum number of skipped ranges that are remembered per partition.
+/// The maximum number of sequence number ranges per partition that are remembered as skipped, because no
+/// replica had their entries.
 const SKIPPED_RANGES_MAX: usize = 1_024;
 
-/// How long the advertised vector excludes a rejected entry, so that a peer with an intact copy resends it,
-/// in milliseconds. The time is limited because an entry that was corrupted at its origin would otherwise be
+/// How long this node reports an invalid log entry as missing, in milliseconds, so that a peer with an intact
+/// copy resends it. The time is limited because an entry that is corrupt on every node would otherwise be
 /// requested forever.
 const REJECTED_RESEND_WINDOW_MS: u64 = 20_000;
 
-/// The outcome of adding a dot.
+/// The outcome of adding a write's ID (its dot) to the set of received writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::engine) enum AddOutcome {
-    /// The dot was added for the first time.
+    /// The write had not been received before, and was added.
     New,
-    /// The dot had already been received.
+    /// The write had already been received.
     Duplicate,
-    /// The dot was not added, because there are too many out-of-order ranges.
+    /// The write was not added, because too many entries that arrived out of order are already being tracked.
     NoCapacity,
 }
 
-/// The set of dots that a partition has received, including gaps and rejected entries.
+/// The IDs (dots) of the writes that a partition has received. It also tracks entries that arrived out of
+/// order, were invalid, or were skipped because no replica had them.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(in crate::engine) struct ReceivedDots {
     contiguous: VersionVector,
-    /// The dots that were received after a gap.
+    /// The IDs of the writes that arrived while an earlier write from the same origin was still missing.
     out_of_order: DotRanges,
-    /// The dots that count toward `contiguous`, although no replica has their entries.
+    /// The IDs of the writes that were skipped because no replica has their log entries. `contiguous_vector`
+    /// counts them as received.
     skipped: DotRanges,
-    /// The dots that count toward `contiguous` or `out_of_order`, although their entries were rejected. Each
-    /// maps to the time of its rejection in milliseconds since the Unix epoch, or to 0 right after decoding.
+    /// The IDs of the writes whose log entries were invalid. They still count as received, so that they leave
+    /// no gap. Each maps to the time of its rejection in milliseconds since the Unix epoch, or to 0 right
+    /// after decoding.
     rejected: BTreeMap<Dot, u64>,
-    /// The origins that are no longer tracked individually, because every replica has all of their entries.
+    /// The past node incarnations that are no longer tracked individually, because every replica has all of
+    /// their writes.
     retired: RetiredOrigins,
-    /// The last sequence numbers of the most recently retired origins (see `retire`).
+    /// The last sequence number of each origin that was recently retired (removed from the version vector).
+    /// It shows whether a given write from that origin was received or lost.
     retired_last_seqs: VersionVector,
 }
 
 impl ReceivedDots {
-    /// Returns, for each origin, the sequence number up to which every entry was received, rejected or
-    /// skipped.
+    /// Returns, for each origin (node incarnation), the sequence number up to which there is no gap. Invalid
+    /// entries and entries that no replica had count as received.
     pub(in crate::engine) fn contiguous(&self) -> &VersionVector {
         &self.contiguous
     }
 
-    /// Returns the version vector to send to peers. It equals [`Self::contiguous`], except that it stops
-    /// before recently rejected entries so that peers resend them.
+    /// Returns the version vector to send to peers. It equals [`Self::contiguous_vector`], except that it
+    /// stops before entries that were recently rejected as invalid, so that peers resend them.
     pub(in crate::engine) fn advertised(&self, now_ms: u64) -> VersionVector {
         let mut advertised = self.contiguous.clone();
         for dot in self.recently_rejected(now_ms) {
@@ -87,7 +93,8 @@ impl ReceivedDots {
             && self.recently_rejected(now_ms).all(|dot| dot.seq > required.get(&dot.origin))
     }
 
-    /// Returns the number of entries in `required` that [`Self::advertised`] does not cover.
+    /// Returns how many of the writes in `required` this partition has not received. A write that follows a
+    /// gap or a recently rejected entry also counts as missing.
     pub(in crate::engine) fn missing_count(
         &self,
         required: &VersionVector,
@@ -98,8 +105,8 @@ impl ReceivedDots {
             .fold(0, u64::saturating_add)
     }
 
-    /// Returns the number of missing entries for each unretired origin for which `received` is behind
-    /// `required`.
+    /// Returns, for each origin in which `received` is behind `required`, the number of missing entries.
+    /// Retired origins are left out, because every replica has all of their writes.
     fn missing_per_origin(
         &self,
         received: &VersionVector,
@@ -111,7 +118,8 @@ impl ReceivedDots {
             .map(|(origin, seq)| seq - received.get(origin))
     }
 
-    /// Returns the dots in the contiguous prefix that were rejected within `REJECTED_RESEND_WINDOW_MS`.
+    /// Returns the IDs of the entries that were rejected within the last `REJECTED_ENTRY_RESEND_WINDOW_MS`,
+    /// and that the contiguous version vector covers.
     fn recently_rejected(&self, now_ms: u64) -> impl Iterator<Item = &Dot> {
         let recent =
             self.rejected.iter().filter(move |(_, since_ms)| now_ms < **since_ms + REJECTED_RESEND_WINDOW_MS);
@@ -126,25 +134,28 @@ impl ReceivedDots {
         seen
     }
 
-    /// Returns whether the entry for `dot` was received, and was neither rejected nor skipped.
+    /// Returns whether the write `dot` was received and applied. That excludes invalid entries, and entries
+    /// that were skipped because no replica had them.
     pub(in crate::engine) fn contains(&self, dot: Dot) -> bool {
         self.is_accounted_for(dot) && !self.rejected.contains_key(&dot) && !self.skipped.contains(dot)
     }
 
-    /// Returns whether `dot` was received, rejected or skipped, or belongs to a retired origin.
+    /// Returns whether the write `dot` counts as received. That includes invalid entries, entries that no
+    /// replica had, and all writes of retired origins.
     fn is_accounted_for(&self, dot: Dot) -> bool {
         dot.seq <= self.contiguous.get(&dot.origin)
             || self.out_of_order.contains(dot)
             || self.retired.contains(dot.origin)
     }
 
-    /// Returns whether any rejected or skipped dots are still remembered.
+    /// Returns whether any write is known to count as received without having been applied, because its entry
+    /// was invalid or no replica had it.
     pub(in crate::engine) fn has_rejected_or_skipped(&self) -> bool {
         !self.rejected.is_empty() || self.skipped.range_count() > 0
     }
 
-    /// Returns the lowest sequence number of `origin`, starting at `seq`, whose entry was received and not
-    /// rejected.
+    /// Returns the lowest sequence number of `origin`, starting at `seq`, whose entry was received and
+    /// applied.
     pub(in crate::engine) fn next_received_seq(&self, origin: Origin, mut seq: u64) -> Option<u64> {
         loop {
             if seq > self.contiguous.get(&origin) {
@@ -159,14 +170,15 @@ impl ReceivedDots {
         }
     }
 
-    /// Returns the first gap of each origin as `(origin, first, last)`.
+    /// Returns the first range of missing sequence numbers of each origin, as `(origin, first, last)`.
     pub(in crate::engine) fn first_gaps(&self) -> impl Iterator<Item = (Origin, u64, u64)> {
         self.out_of_order
             .lowest_ranges()
             .map(|(origin, first, _)| (origin, self.contiguous.get(&origin) + 1, first - 1))
     }
 
-    /// Returns whether `dot` is valid and [`Self::add`] has the capacity to track it.
+    /// Returns whether [`Self::add`] can track the write `dot`. Its sequence number must not be 0, and an
+    /// out-of-order write must not exceed `OUT_OF_ORDER_RANGES_MAX`.
     pub(in crate::engine) fn has_capacity_for(&self, dot: Dot) -> bool {
         dot.seq > 0
             && (self.out_of_order.range_count() < OUT_OF_ORDER_RANGES_MAX
@@ -193,8 +205,8 @@ impl ReceivedDots {
         AddOutcome::New
     }
 
-    /// Marks the entry for `dot` as rejected. The dot still counts toward the version vector, so it leaves no
-    /// gap.
+    /// Marks the log entry of the write `dot` as invalid. The write still counts as received, so that it
+    /// leaves no gap in the version vector.
     pub(in crate::engine) fn mark_rejected(&mut self, dot: Dot, now_ms: u64) {
         if self.add(dot) == AddOutcome::New {
             self.rejected.insert(dot, now_ms);
@@ -204,8 +216,9 @@ impl ReceivedDots {
         }
     }
 
-    /// Skips a gap that no peer can fill. Its entries are still accepted if they arrive later. Returns false
-    /// if `gap` is not its origin's first gap, or has changed in the meantime.
+    /// Advances the version vector past a range of missing entries that no peer has. Those entries are still
+    /// accepted if they arrive later. Returns false if `gap` is not exactly the first missing range of its
+    /// origin.
     pub(in crate::engine) fn skip_gap(&mut self, gap: (Origin, u64, u64)) -> bool {
         if !self.first_gaps().any(|open| open == gap) {
             return false;
@@ -220,13 +233,14 @@ impl ReceivedDots {
         true
     }
 
-    /// Restarts the resend window of every rejected entry. Call this at startup, because the rejection times
-    /// are not persisted.
+    /// Restarts the period in which peers are asked to resend each rejected entry. Call this at startup,
+    /// because the rejection times are not persisted.
     pub(in crate::engine) fn restart_resend_windows(&mut self, now_ms: u64) {
         self.rejected.values_mut().for_each(|since_ms| *since_ms = now_ms);
     }
 
-    /// Marks all writes in `other` as received, after a completed transfer from a peer.
+    /// Marks all writes in `other` as received. Call this after a peer has finished copying the partition's
+    /// records to this node.
     pub(in crate::engine) fn merge_transferred(&mut self, other: &VersionVector) {
         self.rejected.retain(|dot, _| dot.seq > other.get(&dot.origin));
         for (origin, seq) in &other.dots {
@@ -242,7 +256,8 @@ impl ReceivedDots {
         }
     }
 
-    /// Extends the contiguous prefix of `origin` with the out-of-order ranges that it has reached.
+    /// Advances the version vector for `origin` past the out-of-order entries that no longer have a gap
+    /// before them.
     fn extend_contiguous(&mut self, origin: Origin) {
         let old_end = self.contiguous.get(&origin);
         let new_end = self.out_of_order.absorb_into_prefix(origin, old_end);

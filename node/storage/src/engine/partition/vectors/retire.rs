@@ -6,7 +6,8 @@ use sojourn_model::session::{Origin, RetiredOrigins, VersionVector};
 use super::ReceivedDots;
 use crate::engine::codec::{Malformed, Reader, put_vector};
 
-/// The maximum number of retired origins whose last sequence numbers are remembered.
+/// The maximum number of retired origins (past node incarnations that the version vector no longer lists)
+/// whose last sequence numbers are remembered.
 const LAST_SEQS_MAX: usize = 512;
 
 impl ReceivedDots {
@@ -14,10 +15,11 @@ impl ReceivedDots {
         &self.retired
     }
 
-    /// Retires the origins that `floors` covers, and returns whether anything changed. The records must
-    /// already contain all writes from those origins.
+    /// Removes the past node incarnations that `floors` covers from the version vector, and returns whether
+    /// anything changed. The records must already contain all of their writes.
     ///
-    /// With `keeps_last_seqs`, [`Self::normalize`] can still distinguish a lost write from a retired one.
+    /// With `keeps_last_seqs`, each one's last sequence number is remembered.
+    /// [`Self::collapse_retired_origins`] can then tell whether one of its writes was received or lost.
     pub(in crate::engine) fn retire(&mut self, floors: &RetiredOrigins, keeps_last_seqs: bool) -> bool {
         let before = self.retired.clone();
         let is_exact = before.agrees_with_proposal(&self.contiguous, floors);
@@ -47,9 +49,12 @@ impl ReceivedDots {
         true
     }
 
-    /// Replaces the retired origins in `vector` with [`Origin::RETIRED`], so that it can be compared with
-    /// other replicas' vectors. With `only_known`, an origin is replaced only if its write is known to be
-    /// among the retired entries.
+    /// Replaces the retired origins (past node incarnations that are no longer tracked individually) in
+    /// `vector` with the single placeholder [`Origin::RETIRED`]. The vector can then be compared with other
+    /// replicas' vectors.
+    ///
+    /// With `only_known`, an origin is replaced only if the write that `vector` names for it is known to have
+    /// been received.
     pub(in crate::engine) fn normalize(&self, vector: &mut VersionVector, only_known: bool) {
         let before = vector.dots.len();
         vector.dots.retain(|origin, seq| {
